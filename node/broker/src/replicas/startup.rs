@@ -7,7 +7,7 @@
 use super::LocalReplicas;
 use super::updater::{LogOpenStats, ReplicaUpdater};
 use crate::registration::is_only_broker;
-use crate::storage::log::{LogDirEntry, LogError};
+use crate::storage::log::{LogDirEntry, LogError, dir_name};
 use highwater_core::config::TopicConfig;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState, ReplicaHost, Topic};
@@ -119,7 +119,12 @@ impl LocalReplicas {
         let is_exposed = |replica: &&UnopenedReplica<'_>| {
             let was_durable =
                 replica.config.acks_durable && !self.offset_rewinder.was_non_durable(replica.topic.id);
-            !replica.topic.is_internal() && (was_journal_discarded || !was_durable)
+            // Such a log resumes at its recovery point, which lags behind its syncs.
+            let is_missing = || {
+                self.data_dir
+                    .is_flushed_log_missing(replica.id, &dir_name(&replica.topic.name, replica.id.partition))
+            };
+            !replica.topic.is_internal() && (was_journal_discarded || !was_durable || is_missing())
         };
         let exposed = replicas.iter().filter(is_exposed).map(|replica| replica.id);
         self.offset_rewinder.start(image, self.data_dir.last_run(), exposed);

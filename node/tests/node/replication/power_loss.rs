@@ -82,6 +82,25 @@ fn offsets_are_lowered_if_the_restart_enables_durability() {
 }
 
 #[test]
+fn offsets_are_lowered_if_a_durable_log_is_removed_after_a_power_loss() {
+    let mut cluster = Cluster::start_with(1, SETTINGS);
+    cluster.run(&["topic", "create", "rides", "--config=highwater.acks.durable=true"], "");
+    cluster.produce("rides", 0..2);
+    cluster.nodes[0].take().expect("the node is running").stop_cleanly();
+    cluster.restart(1);
+    // The first write after a start bypasses the journal.
+    cluster.produce("rides", 2..5);
+    read_with_groups(&cluster);
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.topic_dir(1, "rides-0")).unwrap();
+    fs::remove_file(cluster.dir.path().join("1/.lock")).unwrap();
+
+    cluster.restart(1);
+    cluster.produce("rides", 10..14);
+    assert_eq!(cluster.run(&["consume", "rides", "--group", GROUPS[0]], ""), "10\n11\n12\n13\n");
+}
+
+#[test]
 fn a_queue_delivers_the_records_that_reuse_lost_offsets() {
     let mut cluster = Cluster::start_with(3, SETTINGS);
     let leader = lose_consumed_records(&mut cluster, |cluster| cluster.wait_until_processed("rides", 0..5));

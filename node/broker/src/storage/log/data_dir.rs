@@ -400,6 +400,15 @@ impl DataDir {
         self.open_log_with(topic, tp, config, now, false)
     }
 
+    /// Whether a log has flushed records but no `directory`, as after an operator has moved it away.
+    pub(crate) fn is_flushed_log_missing(&self, partition: TopicPartition, directory: &str) -> bool {
+        let dir = self.path.join(directory);
+        // A start has the topic id's file in the page cache by now, but not the listing.
+        self.recovery_points().point(partition).is_some_and(|point| point.has_flushed_records())
+            && read_all(self.disk(), &dir.join(METADATA_FILE), METADATA_BYTES_MAX).is_err()
+            && self.disk().list(&dir).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    }
+
     /// Like [`DataDir::open_log`], but skips damaged ranges, and lists the lost offsets in the report. Used for
     /// a corrupt log of which no other copy exists.
     pub(crate) fn open_damaged_log(

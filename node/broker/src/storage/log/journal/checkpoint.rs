@@ -63,7 +63,11 @@ impl JournalCheckpointer {
             return Some(self.retry_at);
         }
         self.try_step(now).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to create or recycle the journal; durable writes may be slower until a retry succeeds. After a failed sync, repair the disk and restart the node");
+            tracing::warn!(
+                %error,
+                "failed to create or recycle the journal; durable writes may be slower until a retry succeeds. If the \
+                 disk is full, free space. After a failed sync, repair the disk and restart the node"
+            );
             self.journal.with_active(ActiveJournal::release_removed_files);
             self.retry_at = now + self.config.checkpoint_interval;
             Some(self.retry_at)

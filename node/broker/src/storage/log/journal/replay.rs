@@ -127,7 +127,7 @@ impl DataDir {
         for ((name, writes), count) in segments.iter().zip(replayed) {
             bytes += writes[..count].iter().map(|write| write.bytes.len()).sum::<usize>();
             // Recovery reports the records of a missing log as lost, so that no new record reuses their offsets.
-            let is_missing = count == 0 && self.is_known_log_missing(name);
+            let is_missing = count == 0 && self.is_flushed_log_missing(name.partition, &name.directory);
             let durable = if is_missing { &writes[..] } else { &writes[..count] };
             // A damaged journal can leave holes, at which recovery must truncate once the operator allows it.
             if let (Ok(()), Some(last)) = (&integrity, durable.last()) {
@@ -140,15 +140,6 @@ impl DataDir {
         }
         tracing::info!(segments = segments.len(), bytes, "replayed the journal");
         integrity
-    }
-
-    /// Whether the log of `name` has a recovery point but no directory, as after an operator has moved it away.
-    fn is_known_log_missing(&self, name: &SegmentName) -> bool {
-        self.recovery_points().point(name.partition).is_some()
-            && self
-                .disk()
-                .list(&self.path().join(&name.directory))
-                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     /// Records that a log is synced up to the end of `write`. A log stages an entry only after durable bytes.
