@@ -11,6 +11,7 @@ use super::{Replica, ReplicaLogOffsets, ReplicaSettings};
 use crate::batch::BatchHeader;
 use crate::ids::Offset;
 use crate::planted;
+use serde::{Deserialize, Serialize};
 
 /// The offsets from a log's first unflushed durable batch to the end of its last one.
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +29,8 @@ impl UnflushedBatches {
 }
 
 /// The end offsets of the last batches that can be durable. A recovery collects both kinds, because it does not know
-/// the topic's settings.
-#[derive(Clone, Copy, Debug, Default)]
+/// the topic's settings. After a truncation, the offsets are only upper bounds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurableBatchEnds {
     marked: Offset,
     transactional: Offset,
@@ -54,8 +55,15 @@ impl DurableBatchEnds {
 }
 
 impl Replica {
+    /// Returns the ends of the last durable batches. A checkpoint must store them, because it can cover batches that
+    /// are not flushed yet, and a recovery does not read those again.
+    pub const fn durable_batch_ends(&self) -> DurableBatchEnds {
+        self.log.durable_batch_ends
+    }
+
     /// Notes a batch that this replica is about to append.
     pub(super) fn track_durable_batch(&mut self, header: &BatchHeader) {
+        self.log.durable_batch_ends.observe(header);
         let mut ends = DurableBatchEnds::default();
         ends.observe(header);
         if let Some(batch) = ends.unflushed(header.base_offset, &self.settings) {

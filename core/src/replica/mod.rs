@@ -161,6 +161,7 @@ struct ReplicaLogOffsets {
     unflushed_since: Option<Instant>,
     /// The batches of a non-durable topic that must be flushed before the replica confirms them.
     unflushed_batches: Option<durable_end::UnflushedBatches>,
+    durable_batch_ends: DurableBatchEnds,
     /// Whether a requested truncation or reset is still in progress, so that the log on disk does not match the
     /// replica's in-memory offsets yet.
     is_truncating: bool,
@@ -203,7 +204,10 @@ impl Replica {
         recovered: RecoveredLog,
     ) -> Self {
         let RecoveredLog { log_start, log_end, flushed, high_watermark, epochs, producers, .. } = recovered;
-        let unflushed_batches = recovered.durable_batches.unflushed(flushed, &settings);
+        let durable_batch_ends = recovered.durable_batches;
+        let unflushed_batches = durable_batch_ends
+            .unflushed(flushed, &settings)
+            .and_then(|batches| batches.within(flushed, log_end));
         let replica = Self {
             partition,
             broker,
@@ -218,6 +222,7 @@ impl Replica {
                 flush_requested: flushed,
                 unflushed_since: None,
                 unflushed_batches,
+                durable_batch_ends,
                 is_truncating: false,
             },
             high_watermark: high_watermark.clamp(log_start, log_end),

@@ -35,7 +35,7 @@ pub struct RecoveredLog {
     pub producers: Producers,
     /// The timestamp of the last batch of a compacted log. `None` for an empty log or another cleanup policy.
     pub tail_timestamp: Option<Timestamp>,
-    /// The durable batches that the recovery read. A killed process may have left them in the page cache.
+    /// The last durable batches. A killed process may have left them in the page cache.
     pub durable_batches: DurableBatchEnds,
 }
 
@@ -72,6 +72,12 @@ impl ReplicaRecovery {
         let (producers, producers_end) = producers;
         let log_end = checkpoint_end.max(log_start);
         Self { log_start, log_end, epochs, producers, producers_end, ..Self::default() }
+    }
+
+    /// Adds the ends of the durable batches that the checkpoint covers.
+    #[must_use]
+    pub fn with_durable_batches(self, durable_batches: DurableBatchEnds) -> Self {
+        Self { durable_batches, ..self }
     }
 
     /// Applies the next batch of the log. Fails if its offsets or leader epoch are inconsistent with the

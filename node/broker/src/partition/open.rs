@@ -12,13 +12,14 @@ use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::replica::{
-    CorruptLog, EpochStart, LeaderEpochIndex, LostOffsets, Producers, RecoveredLog, Replica, ReplicaInput,
-    ReplicaRecovery,
+    CorruptLog, DurableBatchEnds, EpochStart, LeaderEpochIndex, LostOffsets, Producers, RecoveredLog,
+    Replica, ReplicaInput, ReplicaRecovery,
 };
 use highwater_core::sync::RwLock;
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use highwater_core::{guard, planted};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -83,6 +84,8 @@ pub struct ReplicaCheckpoint {
     /// The high watermark when the checkpoint was made. Without it, a restarted leader could serve no record
     /// until its ISR reaches the minimum size again.
     pub high_watermark: Offset,
+    /// The last batches that the replica must flush before it confirms them.
+    pub durable_batches: DurableBatchEnds,
     /// The leader epoch index.
     pub epochs: LeaderEpochIndex,
     /// The producer state, as encoded by [`Replica::producers_snapshot`].
@@ -112,8 +115,8 @@ impl BatchFingerprint {
     }
 }
 
-/// The stored form of a [`ReplicaCheckpoint`]. In the encoding, the list of aborted-transaction files and the
-/// high watermark follow it. Earlier releases omit these, and ignore what they do not know.
+/// The stored form of a [`ReplicaCheckpoint`]. In the encoding, the list of aborted-transaction files, the high
+/// watermark and the durable batches follow it. Earlier releases omit these, and ignore what they do not know.
 #[derive(Serialize, Deserialize)]
 struct StoredCheckpoint {
     version: u8,
@@ -138,7 +141,7 @@ impl ReplicaCheckpoint {
             producers: self.producers.clone(),
             tail: self.tail,
         };
-        postcard::to_allocvec(&(stored, &self.aborted, self.high_watermark.0))
+        postcard::to_allocvec(&(stored, &self.aborted, self.high_watermark.0, self.durable_batches))
             .expect("numbers and bytes always encode")
     }
 
@@ -146,9 +149,9 @@ impl ReplicaCheckpoint {
     /// version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut stored, rest) = postcard::take_from_bytes::<StoredCheckpoint>(bytes).ok()?;
-        let (aborted, rest) =
-            if rest.is_empty() { (Vec::new(), rest) } else { postcard::take_from_bytes(rest).ok()? };
-        let high_watermark = Offset(if rest.is_empty() { 0 } else { postcard::from_bytes(rest).ok()? });
+        let (aborted, rest) = take_trailing_field(rest)?;
+        let (high_watermark, rest) = take_trailing_field(rest)?;
+        let (durable_batches, _) = take_trailing_field(rest)?;
         if stored.version != CHECKPOINT_VERSION {
             return None;
         }
@@ -163,13 +166,19 @@ impl ReplicaCheckpoint {
         Some(Self {
             start: Offset(start),
             end: Offset(end),
-            high_watermark,
+            high_watermark: Offset(high_watermark),
+            durable_batches,
             epochs,
             producers,
             tail,
             aborted,
         })
     }
+}
+
+/// Decodes a field that earlier releases omit, and returns it with the remaining bytes.
+fn take_trailing_field<T: Default + DeserializeOwned>(bytes: &[u8]) -> Option<(T, &[u8])> {
+    if bytes.is_empty() { Some((T::default(), bytes)) } else { postcard::take_from_bytes(bytes).ok() }
 }
 
 /// The parameters for opening a partition with [`PartitionOpener::open`].
@@ -328,7 +337,9 @@ pub(super) fn resume_recovery(
     if planted!(AbortedKeptAfterDeletion, log_start == Offset::ZERO, true) {
         *producers.aborted_mut() = aborted;
     }
-    Some((ReplicaRecovery::from_checkpoint(log_start, end, checkpoint.epochs.clone(), (producers, end)), end))
+    let recovery =
+        ReplicaRecovery::from_checkpoint(log_start, end, checkpoint.epochs.clone(), (producers, end));
+    Some((recovery.with_durable_batches(checkpoint.durable_batches), end))
 }
 
 /// Whether the log still contains the checkpoint's last batch, and does not start before the checkpoint's start
@@ -388,6 +399,7 @@ mod tests {
                 start: Offset(start),
                 end,
                 high_watermark: end,
+                durable_batches: DurableBatchEnds::default(),
                 epochs,
                 producers,
                 tail,
@@ -403,12 +415,42 @@ mod tests {
     }
 
     #[test]
+    fn a_checkpoint_keeps_the_durable_batches_that_it_covers() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut log = log(dir.path());
+        let mut builder = BatchBuilder::new(Codec::None).durable();
+        builder.push(NOW, None, Some(b"commit"), &[]);
+        let batch = stamp(&builder.build(), log.end(), LeaderEpoch(2), None);
+        let appended = log.append(&batch.header, batch.head(), batch.rest(), NOW);
+        assert!(matches!(appended, Submitted::Done(Ok(_))), "the disk works");
+        let scanned = finish_recovery(replay(None, &mut log, &[]).unwrap().recovery, &log);
+        assert_ne!(scanned.durable_batches, DurableBatchEnds::default());
+
+        let end = log.end();
+        let checkpoint = ReplicaCheckpoint {
+            start: Offset::ZERO,
+            end,
+            high_watermark: Offset::ZERO,
+            durable_batches: scanned.durable_batches,
+            epochs: scanned.epochs,
+            producers: scanned.producers.snapshot(end),
+            tail: BatchFingerprint::ending_at(&log, end).expect("there are batches"),
+            aborted: Vec::new(),
+        };
+        let resumed =
+            replay(ReplicaCheckpoint::decode(&checkpoint.encode()).as_ref(), &mut log, &[]).unwrap();
+        assert_eq!(resumed.from, end, "the recovery reads no batch");
+        assert_eq!(finish_recovery(resumed.recovery, &log).durable_batches, scanned.durable_batches);
+    }
+
+    #[test]
     fn checkpoints_with_and_without_a_high_watermark_are_compatible() {
         type ReleasedLayout = (StoredCheckpoint, Vec<TxnIndexChecksum>);
         let checkpoint = ReplicaCheckpoint {
             start: Offset(1),
             end: Offset(3),
             high_watermark: Offset(2),
+            durable_batches: DurableBatchEnds::default(),
             epochs: LeaderEpochIndex::new(),
             producers: Vec::new(),
             tail: BatchFingerprint { base_offset: 2, epoch: 0, crc: 0 },

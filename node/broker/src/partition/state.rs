@@ -130,9 +130,16 @@ impl LockedPartitionState {
         let (start, epochs) = (replica.local_start(), replica.epochs().clone());
         let aborted = self.storage.log.save_aborted(replica.producers().aborted());
         let aborted = aborted.inspect_err(|error| tracing::warn!(%error, "a checkpoint was not stored; the next start reads more of the log")).ok()?;
-        let high_watermark = replica.high_watermark();
-        let checkpoint =
-            open::ReplicaCheckpoint { start, end, high_watermark, epochs, producers, tail, aborted };
+        let checkpoint = open::ReplicaCheckpoint {
+            start,
+            end,
+            high_watermark: replica.high_watermark(),
+            durable_batches: replica.durable_batch_ends(),
+            epochs,
+            producers,
+            tail,
+            aborted,
+        };
         // A promoted leader drops the producers of the mirror's source before its log records the promotion.
         // Save no copy in between, because a truncation must restore those producers.
         if replica.producers().is_promoted() == is_promoted(self.storage.log.epoch_last()) {

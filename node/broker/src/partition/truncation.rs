@@ -161,6 +161,7 @@ mod tests {
             start: log.log_start(),
             end,
             high_watermark: Offset(high_watermark),
+            durable_batches: Default::default(),
             epochs: LeaderEpochIndex::new(),
             producers: producers.snapshot(end),
             tail: BatchFingerprint::ending_at(log, end).unwrap(),
