@@ -159,6 +159,16 @@ impl StrayVerdict {
     }
 }
 
+/// Whether a former replica's log, which may be the last copy, can be deleted once its partition has a leader again.
+/// Below level 8, a snapshot could hide that this leader stems from an unclean election.
+pub fn is_last_copy_provisional(
+    image: &MetadataImage,
+    provenance: Option<&LogProvenance>,
+    partition: TopicPartition,
+) -> bool {
+    image.supports_redundancy() && StrayVerdict::new(image, provenance, partition) == StrayVerdict::Leaderless
+}
+
 /// Confirms that a partition's leader is alive, by waiting until one controller has had the time to fence it.
 #[derive(Debug, Default)]
 pub struct LeaderWatch {

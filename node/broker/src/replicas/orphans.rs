@@ -12,7 +12,8 @@ use crate::requests::listing::PartitionSummary;
 use crate::storage::log::{LogDirEntry, LogError, dir_name};
 use highwater_core::ids::{LeaderEpoch, TopicPartition};
 use highwater_core::metadata::strays::{
-    LogProvenance, StrayVerdict, can_delete_unassigned_log, is_log_ahead_of_metadata, last_copy_epoch,
+    LogProvenance, StrayVerdict, can_delete_unassigned_log, is_last_copy_provisional,
+    is_log_ahead_of_metadata, last_copy_epoch,
 };
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState, Topic};
 use std::io;
@@ -198,7 +199,10 @@ impl LocalReplicas {
             return false;
         }
         let partition = id.partition.0;
-        match self.set_log_aside(topic, id, Some(epoch)) {
+        let is_provisional = is_last_copy_provisional(image, provenance, id);
+        match self.set_log_aside(topic, id, Some(epoch), is_provisional) {
+            // The review of the provisional strays logs the warning.
+            Ok(_) if is_provisional => {}
             Ok(dir) => tracing::warn!(%topic, partition, dir = %dir.display(), "{LAST_COPY_WARNING}"),
             Err(error) => {
                 tracing::error!(topic, partition, %error, "failed to set a former replica's log aside");
@@ -221,6 +225,7 @@ impl LocalReplicas {
         topic: &str,
         id: TopicPartition,
         reuse_epoch: Option<LeaderEpoch>,
+        is_provisional: bool,
     ) -> Result<PathBuf, LogError> {
         let entry = self.view.partition_table().remove(id);
         self.checkpoints.remove(id);
@@ -228,11 +233,12 @@ impl LocalReplicas {
         let dir = match entry {
             Some(PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition))) => {
                 partition.remove();
-                let moved = partition
-                    .with_log(|log| self.data_dir.set_stray_aside(topic, id, reuse_epoch, false, Some(log)));
+                let moved = partition.with_log(|log| {
+                    self.data_dir.set_stray_aside(topic, id, reuse_epoch, is_provisional, Some(log))
+                });
                 moved.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }))?
             }
-            _ => self.data_dir.set_stray_aside(topic, id, reuse_epoch, false, None)?,
+            _ => self.data_dir.set_stray_aside(topic, id, reuse_epoch, is_provisional, None)?,
         };
         Ok(dir)
     }
@@ -245,7 +251,8 @@ impl LocalReplicas {
         topic: &str,
         id: TopicPartition,
     ) -> Result<(), LogError> {
-        let dir = self.set_log_aside(topic, id, image.partition(id).map(|state| state.leader_epoch))?;
+        let reuse_epoch = image.partition(id).map(|state| state.leader_epoch);
+        let dir = self.set_log_aside(topic, id, reuse_epoch, false)?;
         tracing::warn!(
             %topic,
             partition = id.partition.0,

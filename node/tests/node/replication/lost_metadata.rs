@@ -117,6 +117,17 @@ fn a_former_replica_keeps_its_log_if_the_listed_leader_is_dead() {
     assert_eq!(cluster.consume("orders"), Vec::from_iter(0..10));
 }
 
+#[test]
+fn a_former_replica_deletes_its_log_once_the_complete_replica_leads_again() {
+    let (mut cluster, commands, _controller) = cluster_with_former_replica();
+    cluster.nodes[1].take().unwrap().stop_cleanly();
+    cluster.nodes[2] = Some(commands[2].start());
+    cluster.wait_logged(3, "may be the last copy");
+    cluster.nodes[1] = Some(commands[1].start());
+    cluster.wait_for_log_removal(3);
+    assert_eq!(cluster.consume("orders"), Vec::from_iter(0..10));
+}
+
 const REASSIGN: &str = "cluster reassign orders --partition 0 --to 2,3 --replication-factor 2 --no-wait";
 const ELECT: &str = "cluster elect orders:0 --unclean --execute";
 
