@@ -6,8 +6,8 @@ use std::time::Duration;
 /// The shortest pause that is imposed on a producer. Timers cannot measure a shorter pause, so its time is
 /// carried over to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// The cost of a 1 MB request at the lowest rate. Five such requests in flight stay well within a client's timeout.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The longest pause after a request. Five requests in flight then stay within a client's timeout of 30 seconds.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Slows down one producer's connection while the disk cannot keep up. Each write adds a debt, measured as the
 /// time that its bytes cost, and elapsed time repays the debt. Each connection has its own debt, so a small

@@ -64,7 +64,7 @@ const THROTTLE_DOUBLINGS: u64 = 10;
 
 /// Many producers can exceed the device even at 4 MB/s each. The throttle time therefore doubles again for each of
 /// these percentages of the threshold that the logs' own backlog reaches. The kernel blocks writers from about 150.
-const OVERLOAD_PERCENTS: [u64; 3] = [100, 110, 120];
+const OVERLOAD_PERCENTS: [u64; 5] = [100, 110, 120, 125, 130];
 
 /// The worker that starts writeback of appended log data, and computes how long to throttle producers. See the
 /// [module](self).
@@ -407,6 +407,6 @@ mod tests {
         let kib =
             |bytes, backlog| nanos_per_kib(&DirtyMemory { bytes, bytes_max: 1000, bytes_queued: 0 }, backlog);
         assert_eq!([kib(2000, 990), kib(990, 2000)], [256_000; 2]);
-        assert_eq!([kib(1000, 1000), kib(2000, 2000)], [512_000, 2_048_000]);
+        assert_eq!([kib(1000, 1000), kib(1200, 1200), kib(2000, 2000)], [512_000, 2_048_000, 8_192_000]);
     }
 }
