@@ -466,7 +466,10 @@ fn human(path: &Path, verdict: &Verdict) -> String {
     for finding in verdict.logs.iter().flat_map(|log| &log.findings) {
         let offset =
             if finding.offset >= 0 { format!(" (offset {})", finding.offset) } else { String::new() };
-        out.push_str(&format!("{} at byte {}{offset}: {}\n", finding.path, finding.position, finding.cause));
+        let is_about_directory = Path::new(&finding.path).is_dir();
+        let position =
+            if is_about_directory { String::new() } else { format!(" at byte {}", finding.position) };
+        out.push_str(&format!("{}{position}{offset}: {}\n", finding.path, finding.cause));
     }
     if let Some(size) = verdict.journal_bytes.map(bytes) {
         out.push_str(&format!(
@@ -486,7 +489,7 @@ fn human(path: &Path, verdict: &Verdict) -> String {
         "torn" => {
             format!("{path} is whole but for tails that were never flushed; the next start cuts them off\n")
         }
-        _ if verdict.is_journal_damaged => format!("{path} is CORRUPT: after a power loss, the node refuses to start and names the next step\n"),
+        _ if verdict.is_journal_damaged => format!("{path} is CORRUPT: after a power loss, the node may lack acknowledged records. See \"A damaged journal\" in docs/disk-faults.md\n"),
         _ => format!(
             "{path} is CORRUPT: a broker serves only the undamaged records of the logs named above, and copies these logs again if \
              another replica is complete\n"

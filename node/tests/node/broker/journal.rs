@@ -164,4 +164,6 @@ async fn verify_reports_the_journal_and_its_damage() {
     assert_verdict(0, "of records that the logs may lack");
     node.damage_block(JOURNALED_RECORDS - 1);
     assert_verdict(1, "the file journal is damaged");
+    fs::remove_file(node.path("journal-state")).unwrap();
+    assert_verdict(1, "the file journal-state is missing");
 }

@@ -66,6 +66,10 @@ fn check_intact(scan: &JournalScan) -> Result<(), ReplayError> {
 /// the next start will replay.
 pub fn verify_journal(context: LogContext, dir: &Path) -> Result<u64, ReplayError> {
     let files = JournalFiles { context, dir: dir.to_owned() };
+    if files.was_state_removed_by_hand() {
+        let cause = format!("the file {STATE_FILE} is missing, so the next start discards the journal");
+        return Err(ReplayError::Damaged(cause));
+    }
     let Some(scan) = files.scan()? else { return Ok(0) };
     check_intact(&scan)?;
     Ok(scan.writes.values().flatten().map(|write| write.bytes.len() as u64).sum())
