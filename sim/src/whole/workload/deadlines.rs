@@ -7,7 +7,7 @@
 use super::consumer::Consumer;
 use super::producer::Producer;
 use super::reading::{LATEST, list_offset};
-use super::share_group::{GROUP_RESOURCE, describe_share_offsets};
+use super::share_group::{GROUP_RESOURCE, describe_selected_offsets};
 use super::stepwise_member::StepwiseShareMember;
 use super::{RunningWorkload, admin, failing_clients, writing};
 use crate::shared::check::sharing::LeaderTerm;
@@ -308,7 +308,14 @@ async fn check_start_offset_and_lag(
     topic: &TopicInfo,
     expected: Option<(i64, i64)>,
 ) -> Option<()> {
-    let reported = describe_share_offsets(client, GROUP, &topic.name).await?;
+    let selection =
+        wire::DescribeShareGroupOffsetsRequestTopic { topic_name: topic.name.clone(), partitions: vec![0] };
+    let group = wire::DescribeShareGroupOffsetsRequestGroup {
+        group_id: GROUP.to_owned(),
+        topics: Some(vec![selection]),
+        include_figures: true,
+    };
+    let reported = describe_selected_offsets(client, group, &topic.name).await?;
     let first =
         reported.iter().find(|partition| partition.partition_index == 0 && partition.start_offset >= 0);
     let actual = first.map(|partition| (partition.start_offset, partition.lag));

@@ -98,8 +98,17 @@ pub async fn describe_share_offsets(
     topic: &str,
 ) -> Option<Vec<DescribeShareGroupOffsetsResponsePartition>> {
     let group = DescribeShareGroupOffsetsRequestGroup { group_id: group_id.to_owned(), ..Default::default() };
+    describe_selected_offsets(client, group, topic).await
+}
+
+/// Like [`describe_share_offsets`], but `group` can select partitions.
+pub(super) async fn describe_selected_offsets(
+    client: &mut SimClient,
+    group: DescribeShareGroupOffsetsRequestGroup,
+    topic: &str,
+) -> Option<Vec<DescribeShareGroupOffsetsResponsePartition>> {
     let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
-    let response = client.send(RequestTarget::Coordinator(group_id), &request).await?;
+    let response = client.send(RequestTarget::Coordinator(&request.groups[0].group_id), &request).await?;
     let group = response.groups.into_iter().next()?;
     client.invalidate_routes_on_error(group.error_code);
     if group.error_code.is_error() {
