@@ -162,7 +162,7 @@ impl Journal {
         if bytes < bytes_max / 2 {
             tracing::warn!(
                 bytes,
-                "the journal is much smaller than highwater.journal.bytes, because the disk is nearly full. \
+                "the journal is much smaller than highwater.journal.bytes, because the disk has little free space. \
                  Durable writes may be slower until you free space and restart the node"
             );
         }
