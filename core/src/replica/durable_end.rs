@@ -3,7 +3,7 @@
 //! A durable topic confirms only flushed records. Any other topic confirms records at once, except for its
 //! *durable batches*:
 //!
-//! - The offset commits for durable topics, which the group coordinator marks as durable.
+//! - The offset commits, queue states and dead letters of durable topics, which their writers mark as durable.
 //! - The batches and markers of transactions, while the transaction coordinator's log is durable. That coordinator
 //!   would otherwise commit a transaction whose records a power loss has removed, and never repeat a lost marker.
 

@@ -586,7 +586,8 @@ impl Partition {
         self.submit_to_coordinator::<C>(request, on_reply, false);
     }
 
-    fn submit_to_coordinator<C: Coordinator>(
+    /// Like [`Partition::request_coordinator_raw`]. With `is_durable`, the replicas flush the request's records.
+    pub(crate) fn submit_to_coordinator<C: Coordinator>(
         &self,
         request: C::Request,
         on_reply: impl FnOnce(C::Reply) + Send + 'static,

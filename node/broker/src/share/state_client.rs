@@ -305,9 +305,11 @@ fn request_local_coordinator(
     request: ShareStateRequest,
     on_reply: impl FnOnce(ShareStateReply) + Send + 'static,
 ) {
-    match (view.partition_table().get(partition), request.resolve(&view.image())) {
+    let image = view.image();
+    match (view.partition_table().get(partition), request.resolve(&image)) {
         (Some(partition), Ok(request)) => {
-            partition.request_coordinator_raw::<ShareStateCoordinator>(request, on_reply);
+            let is_durable = request.is_durable(&image);
+            partition.submit_to_coordinator::<ShareStateCoordinator>(request, on_reply, is_durable);
         }
         (None, Ok(request)) => on_reply(request.into_rejection(ErrorCode::NotCoordinator)),
         (_, Err(rejection)) => on_reply(rejection),
