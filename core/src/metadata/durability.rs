@@ -72,11 +72,12 @@ impl MetadataImage {
     }
 
     /// Whether `topic` is durable by its own setting, regardless of the brokers' default.
-    pub(crate) fn is_marked_durable(&self, topic: TopicId) -> bool {
+    pub fn is_marked_durable(&self, topic: TopicId) -> bool {
         self.durable_topics.get(&topic).is_some()
     }
 
-    pub(crate) fn has_durable_user_topic(&self) -> bool {
+    /// Whether any topic other than an internal one is durable by its own setting.
+    pub fn has_durable_user_topic(&self) -> bool {
         self.durable_topics
             .iter()
             .any(|(id, ())| self.topic_by_id(*id).is_some_and(|topic| !topic.is_internal()))

@@ -132,7 +132,10 @@ fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
 
 #[test]
 fn only_the_queues_of_durable_topics_are_durable() {
-    let cluster = Cluster::start_with(1, &["share.coordinator.state.topic.num.partitions=3"]);
+    let cluster = Cluster::start_with(
+        1,
+        &["share.coordinator.state.topic.num.partitions=3", "offsets.topic.num.partitions=3"],
+    );
     let durable_states = || count_durable_batches_in(&cluster, "__share_group_state");
     cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
     cluster.run(&["topic", "create", "rides"], "");
@@ -151,6 +154,7 @@ fn only_the_queues_of_durable_topics_are_durable() {
                 .is_ok_and(|text| !text.is_empty())
         });
         assert_eq!(durable_states() > 0, is_durable, "{topic}");
+        assert_eq!(count_durable_batches(&cluster) > 0, is_durable, "the group of {topic}");
         assert_eq!(count_durable_batches_in(&cluster, &dead_letters) > 0, is_durable, "{topic}");
     }
     let before_reset = durable_states();
