@@ -35,7 +35,7 @@ pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> b
 }
 
 /// Whether a request must wait while a single node [opens its logs](crate::opening_logs). Producers and consumers
-/// need only the coordinators and the partitions that they name.
+/// need only the coordinators and the partitions that they name. Descriptions of groups and settings need no user log.
 pub(super) fn needs_all_logs(api_key: i16) -> bool {
     !matches!(
         ApiKey::from_code(api_key),
@@ -61,6 +61,10 @@ pub(super) fn needs_all_logs(api_key: i16) -> bool {
                 | ApiKey::AddOffsetsToTxn
                 | ApiKey::TxnOffsetCommit
                 | ApiKey::EndTxn
+                | ApiKey::DescribeConfigs
+                | ApiKey::ListGroups
+                | ApiKey::DescribeGroups
+                | ApiKey::ConsumerGroupDescribe
         )
     )
 }
