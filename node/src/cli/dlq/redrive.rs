@@ -14,7 +14,7 @@ use highwater_operations::dead_letters::redrive::Redrive;
 of that topic receives the record again, not only the group that failed to process it. The record gets a new \
 timestamp, and the header __dlq.timestamp holds the original timestamp.
 
-Each dead-letter record is redriven only once, unless you pass --all. If a record's original topic was deleted, the \
+Each dead-letter record is redriven only once, unless you pass --all or a crash or power cut loses the latest progress. If a record's original topic was deleted, the \
 command reports that record and continues with the next.
 
 A redriven record can fail again and return to the dead-letter queue. The header __dlq.redrives shows how many times \
