@@ -47,6 +47,10 @@ pub(crate) enum ProbeError {
              is gone for good, run `highwater cluster remove-voter {id}`"
     )]
     MissingVote { id: BrokerId },
+    #[error(
+        "restart no node now: the active controller does not respond, so the state of the voters is unknown"
+    )]
+    UnknownVotes,
     #[error("{0}")]
     Halted(String),
     #[error("{0}")]
@@ -185,7 +189,7 @@ fn membership(node: &Node) -> Result<(), ProbeError> {
 
 /// Returns `Ok` if the node is ready and all replicas of its partitions and of the metadata log are in sync. Containers
 /// use this as a probe, so it ignores the lasting risks that `/riskz` reports.
-pub(crate) fn sync(stage: &Stage) -> Result<(), ProbeError> {
+pub(crate) async fn sync(stage: &Stage) -> Result<(), ProbeError> {
     readiness(stage)?;
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
     let id = node.id();
@@ -199,13 +203,13 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), ProbeError> {
         }
     }
     match (leaderless, incomplete, node.partition_table().counts().1) {
-        (0, 0, 0) => missing_vote(node).map_or(Ok(()), Err),
+        (0, 0, 0) => check_votes(node).await,
         (_, _, failed) => Err(ProbeError::OutOfSync { all, leaderless, incomplete, failed }),
     }
 }
 
-/// Describes a voter that cannot vote, if this node knows of one.
-fn missing_vote(node: &Node) -> Option<ProbeError> {
-    let id = node.controller().missing_votes().into_iter().next()?;
-    Some(ProbeError::MissingVote { id })
+/// Fails unless every voter is known to be able to vote.
+async fn check_votes(node: &Node) -> Result<(), ProbeError> {
+    let missing = node.query_missing_votes().await.ok_or(ProbeError::UnknownVotes)?;
+    missing.into_iter().next().map_or(Ok(()), |id| Err(ProbeError::MissingVote { id }))
 }

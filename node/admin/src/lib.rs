@@ -284,7 +284,7 @@ async fn http_readiness_probe(State(admin): State<Admin>) -> Response {
 }
 
 async fn sync_probe(State(admin): State<Admin>) -> Response {
-    contain_task(HANDLER_TASK_NAME, async { probe_response(health::sync(&admin.stage())) }).await
+    contain_task(HANDLER_TASK_NAME, async { probe_response(health::sync(&admin.stage()).await) }).await
 }
 
 async fn risk_probe(State(admin): State<Admin>) -> Response {

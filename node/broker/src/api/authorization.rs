@@ -9,7 +9,7 @@ use super::log_dir;
 use super::{RequestCall, Responder};
 use crate::audit;
 use crate::controller::ControllerCell;
-use crate::forward::creation::CreationRequester;
+use crate::forward::Requester;
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::requests::fetches::FetchSessionRegistry;
@@ -464,7 +464,7 @@ impl<'a> RequestCall<'a> {
         names: Vec<String>,
         respond: impl FnOnce(Responder) + Send + 'static,
     ) {
-        let client: CreationRequester<'_> =
+        let client: Requester<'_> =
             (&self.conn.info, self.caller.principal(), self.caller.client_id().cloned());
         let responder = self.responder;
         self.broker.node.auto_topic_creator().create_then(&client, names, move || respond(responder));

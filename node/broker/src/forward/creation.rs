@@ -9,10 +9,10 @@
 //! concern healthy partitions, would wait as well. The client retries, as it does with Kafka. With a
 //! controller, the first response already contains the leaders.
 
-use crate::audit::{self, AuditActor};
+use super::internal::{Requester, local_connection};
 use crate::config::HTTP_LISTENER;
 use crate::controller::ControllerCell;
-use crate::forward::{Forwarder, InternalRequestError, RawRequest, Responder, ResponseCallback};
+use crate::forward::{Forwarder, InternalRequestError};
 use crate::partition::PartitionShell;
 use crate::requests::response_collector::{CollectedParts, ResponseCollector};
 use crate::security::HTTP_CLIENT_ID;
@@ -23,13 +23,13 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_mirror::selection::auto_creation_refusal;
-use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
+use highwater_net_tcp::{ConnId, ConnInfo};
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
     FindCoordinatorRequest,
 };
-use highwater_protocol::{ApiKey, ErrorCode, Request, decode_response};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -45,9 +45,6 @@ const IN_FLIGHT_TOPICS_MAX: usize = 10_000;
 type CreationWaiter = Arc<ResponseCollector<CollectedParts<()>>>;
 /// The channel that receives the controller's CreateTopics response.
 type CreateTopicsSender = oneshot::Sender<CreateTopicsResponse>;
-
-/// The client on whose behalf a topic is created: its connection, principal and client id.
-pub(crate) type CreationRequester<'a> = (&'a ConnInfo, &'a str, Option<Arc<str>>);
 
 /// Creates missing topics through the controller, and tracks the creations in flight and the requests that wait
 /// for them.
@@ -137,7 +134,7 @@ impl AutoTopicCreator {
     /// failed, or after at most `CREATION_TIMEOUT`. Does not wait if no active controller is known.
     pub(crate) fn create_then(
         self: &Arc<Self>,
-        client: &CreationRequester<'_>,
+        client: &Requester<'_>,
         names: Vec<String>,
         respond: impl FnOnce() + Send + 'static,
     ) {
@@ -181,7 +178,7 @@ impl AutoTopicCreator {
     /// in flight. Does not wait for the result.
     pub(crate) fn create_streams_topics(
         self: &Arc<Self>,
-        client: &CreationRequester<'_>,
+        client: &Requester<'_>,
         mut topics: Vec<CreatableTopic>,
     ) {
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
@@ -196,7 +193,7 @@ impl AutoTopicCreator {
 
     fn request_topics(
         self: &Arc<Self>,
-        client: &CreationRequester<'_>,
+        client: &Requester<'_>,
         mut topics: Vec<CreatableTopic>,
         response_sender: Option<CreateTopicsSender>,
     ) {
@@ -211,7 +208,7 @@ impl AutoTopicCreator {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let creator = self.clone();
-        self.forward_to_controller(client, &request, move |response| {
+        self.forwarder.send_request(client, &request, move |response| {
             if let (Some(response_sender), Ok(response)) = (response_sender, &response) {
                 // The caller may have stopped waiting.
                 let _ = response_sender.send(response.clone());
@@ -260,57 +257,25 @@ impl AutoTopicCreator {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let local_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let local_address = ConnInfo { id: ConnId(0), peer: local_address, listener: Arc::from("") };
         let (creator, names) = (self.clone(), [name.to_owned()]);
-        self.forward_to_controller(&(&local_address, NODE, None), &request, move |response| {
+        self.forwarder.send_request(&(&local_connection(), NODE, None), &request, move |response| {
             creator.log_failures(&names, response);
         });
     }
 
     /// Requests a coordinator's internal topic by sending FindCoordinator, which makes the active controller
     /// create the topic.
-    fn request_coordinator_topic(self: &Arc<Self>, client: &CreationRequester<'_>, topic: &CoordinatorTopic) {
+    fn request_coordinator_topic(self: &Arc<Self>, client: &Requester<'_>, topic: &CoordinatorTopic) {
         let CoordinatorTopic { name: topic, key_type, .. } = *topic;
         let request =
             FindCoordinatorRequest { coordinator_keys: vec![String::new()], key_type, ..Default::default() };
         let creator = self.clone();
-        self.forward_to_controller(client, &request, move |response| {
+        self.forwarder.send_request(client, &request, move |response| {
             if let Err(error) = response {
                 creator.log_forward_error(topic, &error);
             }
             creator.finish(&[topic.to_owned()]);
         });
-    }
-
-    /// Forwards `request` to the active controller, as soon as there is one, and calls `on_response` with the
-    /// result.
-    fn forward_to_controller<R: Request>(
-        &self,
-        (conn, principal, client_id): &CreationRequester<'_>,
-        request: &R,
-        on_response: impl FnOnce(Result<R::Response, InternalRequestError>) + Send + 'static,
-    ) {
-        let (api_version, client_id) = (R::VERSIONS.max, client_id.clone());
-        let header = RequestHeader { api_key: R::KEY.code(), api_version, correlation_id: 0, client_id };
-        let body = match request.to_bytes(api_version) {
-            Ok(body) => body,
-            Err(error) => return on_response(Err(InternalRequestError::Rejected(error.to_string().into()))),
-        };
-        let callback = ResponseCallback::new(move |result| {
-            on_response(result.and_then(|frame| match decode_response::<R>(&frame, api_version) {
-                Ok((_, response)) => Ok(response),
-                Err(error) => Err(InternalRequestError::Rejected(error.to_string().into())),
-            }));
-        });
-        let raw = RawRequest { header, body };
-        let mut responder = Responder::to_node(callback, &raw.header);
-        if R::KEY == ApiKey::CreateTopics {
-            let actor = AuditActor::for_client((*principal).into(), conn, &raw.header);
-            responder =
-                responder.with_audit(audit::ConnectionAuditState::start_auto_create_line(actor, &raw));
-        }
-        self.forwarder.forward(conn, principal, &raw, responder);
     }
 
     fn log_failures(&self, names: &[String], response: Result<CreateTopicsResponse, InternalRequestError>) {

@@ -18,11 +18,13 @@
 
 pub mod creation;
 mod deadline;
+mod internal;
 mod peer_responder;
 mod rejection;
 mod responder;
 
 pub use crate::requests::RawRequest;
+pub(crate) use internal::Requester;
 pub(crate) use rejection::RequestRejection;
 pub use responder::Responder;
 pub(crate) use responder::{InternalRequestError, LENGTH_BYTES, ResponseCallback};

@@ -2,7 +2,9 @@
 
 use super::Node;
 use highwater_core::health::{Assessment, FindingKind, NodeFinding, NodeGauges, QuorumHealth, assess};
+use highwater_core::ids::BrokerId;
 use highwater_core::quorum::HistoryConflict;
+use highwater_core::sorted::SortedSet;
 
 impl Node {
     /// Assesses the cluster's risks, which visits every partition. Returns `None` unless this node is the active
@@ -13,6 +15,16 @@ impl Node {
             self.controller().inspect(|quorum, _| quorum.is_active().then(|| quorum.describe(now)))??;
         let image = self.controller().committed_image()?;
         Some(assess(&image, &QuorumHealth::from_status(&status, now)))
+    }
+
+    /// Returns the nodes that should be voters but cannot vote now, or `None` if no active controller responds. Only
+    /// that controller is in contact with every voter, so other nodes query it.
+    pub async fn query_missing_votes(&self) -> Option<SortedSet<BrokerId>> {
+        let mut missing = self.controller().missing_votes();
+        if missing.is_empty() && !self.controller().is_active() {
+            missing.extend(self.forwarder.query_quorum_health().await?.missing_voters);
+        }
+        Some(missing)
     }
 
     /// Returns the problems that this node has detected in itself or in other nodes. Does not access the disk.

@@ -283,6 +283,21 @@ fn a_controller_rewrites_its_damaged_snapshot_for_a_new_node() {
 }
 
 #[test]
+fn every_node_fails_the_sync_probe_while_a_voter_is_down() {
+    let cluster = ThreeVoters::new();
+    // Without a partition, only the active controller could notice the missing node by itself.
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    wait_in_sync(&[&one, &two, &three]);
+    three.kill();
+    Retry::within(TEST_TIMEOUT).run(|| {
+        [&one, &two].iter().try_for_each(|node| {
+            let (status, reason) = node.admin_get("/syncz");
+            ensure(status == 503 && reason.contains("lacks the vote of node 3"), || reason)
+        })
+    });
+}
+
+#[test]
 fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_directory() {
     let cluster = ThreeVoters::new();
     let nodes = cluster.start([1, 2, 3]);
