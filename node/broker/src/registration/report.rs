@@ -32,7 +32,19 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
         let index = partition.partition.0;
         let inactive = committed.image.inactive_replicas(*partition, previous);
         let is_superseded = |id: &BrokerId| before.is_unverified(*partition, *id) && !inactive.contains(id);
-        if after.is_unclean_election(previous) && previous.elr.iter().any(is_superseded) {
+        let is_outdated = |id: &BrokerId| before.is_outdated(*partition, *id);
+        if after.leader.is_some() && !previous.elr.is_empty() && previous.elr.iter().all(is_outdated) {
+            counters.unclean_elections.fetch_add(1, Relaxed);
+            tracing::error!(
+                topic,
+                partition = index,
+                leader = ?after.leader.map(|leader| leader.0),
+                "unclean election: the last complete replica was rolled back, so the records that only its newer data \
+                 directory had are lost"
+            );
+            elected += 1;
+            continue;
+        } else if after.is_unclean_election(previous) && previous.elr.iter().any(is_superseded) {
             tracing::warn!(
                 topic,
                 partition = index,
@@ -64,14 +76,19 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
     }
 }
 
-/// Warns about each broker that registers in `committed` with an older copy of its data directory.
-pub(super) fn log_rollbacks(before: &MetadataImage, committed: &CommittedMetadata) {
+/// Warns about each broker that registers in `committed` with an older copy of its data directory. Counts an unclean
+/// election for each partition of which that broker has the only replica.
+pub(super) fn log_rollbacks(before: &MetadataImage, committed: &CommittedMetadata, counters: &NodeCounters) {
     for record in &committed.records {
         if let Record::RegisterBroker { id, registration } = record
             && before.is_rollback(*id, &registration.incarnation, &registration.directory_id)
         {
+            let partitions = before.topics().flat_map(|topic| topic.partitions.values());
+            let unreplicated = partitions.filter(|state| state.replicas == [*id]).count();
+            counters.unclean_elections.fetch_add(unreplicated as u64, Relaxed);
             tracing::warn!(
                 broker = id.0,
+                unreplicated,
                 "a broker has started on an older copy of its data directory. Its partitions without another replica \
                  have lost the records that were written since, and reuse their offsets. See \"A data directory that \
                  was rolled back\" in docs/guarantees.md"

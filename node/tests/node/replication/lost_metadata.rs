@@ -204,3 +204,34 @@ fn a_broker_refuses_metadata_that_are_older_than_its_logs() {
         .run(|| cluster.try_run(&["cluster", "strays", "adopt", "orders", "--execute"], ""));
     assert_eq!(cluster.consume("orders"), Vec::from_iter(0..4));
 }
+
+#[test]
+fn a_rollback_of_the_last_complete_replica_counts_as_an_unclean_election() {
+    let (mut cluster, commands) = dedicated_cluster();
+    let broker_dir = cluster.dir.path().join("3");
+    let snapshot = cluster.dir.path().join("snapshot");
+    let controller = commands[0].start();
+    for index in [1, 2] {
+        cluster.nodes[index] = Some(commands[index].start());
+    }
+    cluster.run(&["topic", "create", "orders", "--partitions", "1", "--replication-factor", "2"], "");
+    cluster.run(&["topic", "create", "single", "--partitions", "1", "--replication-factor", "1"], "");
+    cluster.run(&["cluster", "reassign", "single", "--to", "3"], "");
+    cluster.nodes[2].take().unwrap().stop_cleanly();
+    assert!(Command::new("cp").arg("-a").args([&broker_dir, &snapshot]).status().unwrap().success());
+    cluster.nodes[2] = Some(commands[2].start());
+    cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
+    cluster.nodes[1].take().unwrap().stop_cleanly();
+    cluster.produce("orders", 0..10);
+    cluster.nodes[2].take().unwrap().stop_cleanly();
+
+    std::fs::remove_dir_all(&broker_dir).unwrap();
+    std::fs::rename(&snapshot, &broker_dir).unwrap();
+    for index in [1, 2] {
+        cluster.nodes[index] = Some(commands[index].start());
+    }
+    Retry::within(TEST_TIMEOUT).run(|| {
+        let (_, metrics) = controller.admin_get("/metrics");
+        ensure(metrics.contains("highwater_unclean_elections_total 2\n"), || controller.log())
+    });
+}
