@@ -13,9 +13,9 @@ use super::exchange::{QuorumEffect, QuorumEvent};
 use super::lineage::{Containment, HistoryPoint, Lineage};
 use super::message::{FetchOutcome, FetchReply, FetchRequest};
 use super::superseding::has_recovery_between;
-use super::voters::ReplicaKey;
+use super::voters::{ReplicaKey, VoterSet};
 use crate::guard;
-use crate::ids::{BrokerId, LeaderEpoch, Offset};
+use crate::ids::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset};
 use crate::machine::Outbox;
 use crate::time::{Instant, Now};
 use serde::{Deserialize, Serialize};
@@ -50,10 +50,14 @@ pub struct HistoryConflict {
 }
 
 impl HistoryConflict {
-    /// The operator's choices.
-    pub const REMEDY: &str = "Start the controllers on their current disks, or stop them and run `highwater cluster \
-         recover-quorum --data-dir DIR` on a stopped broker. Do not remove this node's metadata: outdated controllers \
-         can truncate its records. See docs/lost-metadata.md";
+    /// Describes the operator's choices. `node` names the node that has the metadata which the controllers lack.
+    pub fn remedy(node: &str) -> String {
+        format!(
+            "Start the controllers on their current disks, or stop them and {node}, and run `highwater cluster \
+             recover-quorum --data-dir DIR` on {node}. Do not remove its metadata: outdated controllers can truncate \
+             its records. See docs/lost-metadata.md."
+        )
+    }
 
     /// Describes the conflict for an operator, without the remedy.
     pub fn problem(&self) -> String {
@@ -67,7 +71,39 @@ impl HistoryConflict {
 
 impl fmt::Display for HistoryConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}. {}", self.problem(), Self::REMEDY)
+        write!(f, "{}. {}", self.problem(), Self::remedy("this node"))
+    }
+}
+
+/// Evidence that another node has seen records committed which the local log lacks.
+///
+/// The node stores it for `recover-quorum`, which cannot query a stopped node, and cannot compare the offsets of two
+/// histories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedFork {
+    /// The replica that has the other history.
+    pub replica: ReplicaKey,
+    /// The end of the local log at the time of the observation.
+    local_tip: HistoryPoint,
+}
+
+impl ObservedFork {
+    /// Whether the other history may still exist, according to the local metadata: the epoch of their last record,
+    /// their voters, and the epoch of the other node's broker registration.
+    pub fn is_unresolved(
+        &self,
+        last_epoch: LeaderEpoch,
+        voters: &VoterSet,
+        broker_epoch: Option<BrokerEpoch>,
+    ) -> bool {
+        // A broker registers only with a controller that has its history.
+        let has_registered = broker_epoch.is_some_and(|epoch| epoch.0 > self.local_tip.end.0);
+        let is_replacement = |voter: ReplicaKey| {
+            voter.id == self.replica.id && voter != self.replica && voter.directory_id != DirectoryId::UNKNOWN
+        };
+        !has_registered
+            && !voters.keys().any(is_replacement)
+            && !has_recovery_between(self.local_tip.epoch, last_epoch)
     }
 }
 
@@ -134,6 +170,23 @@ impl Quorum {
         let may_have_committed = lineage.find(history.committed) != Containment::Missing;
         // With a reused epoch, the fetch position could match although the records before it differ.
         guard!(QuorumHistoryContinued, may_have_committed && !lineage.has_reused_epoch(history.fetched))
+    }
+
+    /// Whether the fetch with this `payload` proves to a follower that the sender has another history. A follower may
+    /// lag, but its committed records include all that earlier epochs have committed.
+    pub(super) fn is_fetch_from_fork(&self, payload: &[u8]) -> bool {
+        let Ok((history, _)) = postcard::take_from_bytes::<FetchHistory>(payload) else { return false };
+        let is_comparable = history.committed.epoch < self.committed_point().epoch
+            || self.log.lineage.has_reused_epoch(history.committed);
+        self.verified_leader().is_some() && is_comparable && !self.can_serve_history(payload)
+    }
+
+    /// Reports once that `replica` has seen records committed which the local log lacks.
+    pub(super) fn observe_fork(&mut self, replica: ReplicaKey, out: &mut Outbox<QuorumEffect>) {
+        if self.forked_replicas.insert(replica) {
+            let fork = ObservedFork { replica, local_tip: self.log.lineage.tip() };
+            out.push(QuorumEffect::Log(QuorumEvent::ForkObserved(fork)));
+        }
     }
 
     /// Records whether the leader of the current epoch has accepted this replica's history, and abandons the

@@ -1,7 +1,7 @@
 //! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine. The *shell* is the caller
 //! that drives the state machine: it owns the disk and the network, passes in inputs, and carries out effects.
 
-use super::continuity::HistoryConflict;
+use super::continuity::{HistoryConflict, ObservedFork};
 use super::control::LogBatch;
 use super::lineage::Lineage;
 use super::message::{FetchReply, FetchRequest, QuorumMessage, SnapshotChunk, SnapshotId};
@@ -326,4 +326,6 @@ pub enum QuorumEvent {
     HistoryRefused(HistoryConflict),
     /// This leader lacks the history of the given node.
     HistoryMissing(BrokerId),
+    /// This leader or follower has found that another node has a different history. The shell stores the evidence.
+    ForkObserved(ObservedFork),
 }

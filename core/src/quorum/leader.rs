@@ -252,10 +252,14 @@ impl Quorum {
         let is_current_epoch = request.epoch == self.epoch();
         let is_leader = matches!(self.role, QuorumRole::Leader(_));
         if !is_leader || !guard!(QuorumFetchEpoch, is_current_epoch) {
+            if self.is_fetch_from_fork(payload) {
+                self.observe_fork(from, out);
+            }
             return self.send_fetch_reply(from, request, FetchOutcome::NotLeader, out);
         }
         if !self.can_serve_history(payload) {
             self.last_unserved_history = Some((from.id, now.mono));
+            self.observe_fork(from, out);
             out.push(QuorumEffect::Log(QuorumEvent::HistoryMissing(from.id)));
             return self.send_fetch_reply(from, request, FetchOutcome::HistoryMissing, out);
         }

@@ -52,7 +52,7 @@ mod scan;
 mod superseding;
 mod voters;
 
-pub use continuity::HistoryConflict;
+pub use continuity::{HistoryConflict, ObservedFork};
 pub use control::{
     BadBatch, BadControlBatch, ControlRecord, LeaderChange, LogBatch, SnapshotHeader, control_batch,
     control_records,
@@ -155,6 +155,8 @@ pub struct Quorum {
     history_conflict: Option<HistoryConflict>,
     /// The last replica whose history this replica lacked as the leader, and the time of that fetch.
     last_unserved_history: Option<(BrokerId, Instant)>,
+    /// The replicas for which this process has reported an [`ObservedFork`].
+    forked_replicas: SortedSet<ReplicaKey>,
     /// The random number that this process writes into the first batch of its terms.
     term_nonce: u64,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
@@ -225,6 +227,7 @@ impl Quorum {
             verified: None,
             history_conflict: None,
             last_unserved_history: None,
+            forked_replicas: SortedSet::new(),
             term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),

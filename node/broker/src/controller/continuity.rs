@@ -10,17 +10,24 @@
 //! The node overwrites the file before it acts on a commit, so the point survives a kill. It does not sync the
 //! file, which would double the cost of each commit. After a power loss, the node may therefore know only an
 //! older point: the last one that the kernel wrote back, or that of the vote file or the snapshot.
+//!
+//! The file `observed-fork` beside it has the same framing, and contains the latest [`ObservedFork`]. It is synced.
 
 use super::recovery::QuorumPaths;
 use super::state::ControllerState;
 use super::{ControllerCell, snapshot};
-use crate::storage::disk::read_exact_at;
+use crate::storage::disk::{DiskFile, OpenMode, read_exact_at, replace_file};
 use highwater_core::batch::crc32c;
 use highwater_core::metadata::METADATA_TOPIC;
-use highwater_core::quorum::{Containment, HistoryConflict, HistoryPoint, QuorumEvent, SnapshotId};
+use highwater_core::quorum::{
+    Containment, HistoryConflict, HistoryPoint, ObservedFork, QuorumEvent, SnapshotId,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io;
 
 const COMMITTED_POINT_FILE: &str = "committed-point";
+const OBSERVED_FORK_FILE: &str = "observed-fork";
 const FILE_BYTES_MAX: u64 = 512;
 
 const FORKED_HISTORY: &str = "this node followed wiped or rolled-back controllers, or the quorum was recovered from a \
@@ -30,18 +37,30 @@ const FORKED_HISTORY: &str = "this node followed wiped or rolled-back controller
 
 /// Returns the stored point, or `None` if the file is missing or torn.
 pub(super) fn read_committed_point(paths: &QuorumPaths) -> Option<HistoryPoint> {
-    let file = paths.disk.open_volatile(&paths.log_dir.join(COMMITTED_POINT_FILE)).ok()?;
+    read_checksummed(&*paths.disk.open_volatile(&paths.log_dir.join(COMMITTED_POINT_FILE)).ok()?)
+}
+
+/// Returns the stored evidence of another history, or `None` if the file is missing or damaged.
+pub(super) fn read_observed_fork(paths: &QuorumPaths) -> Option<ObservedFork> {
+    read_checksummed(&*paths.disk.open(&paths.log_dir.join(OBSERVED_FORK_FILE), OpenMode::Read).ok()?)
+}
+
+fn read_checksummed<T: DeserializeOwned>(file: &dyn DiskFile) -> Option<T> {
     let mut bytes = vec![0; usize::try_from(file.len().ok()?.min(FILE_BYTES_MAX)).ok()?];
-    read_exact_at(&*file, &mut bytes, 0).ok()?;
+    read_exact_at(file, &mut bytes, 0).ok()?;
     let (crc, body) = bytes.split_first_chunk::<4>()?;
-    let (point, rest) = postcard::take_from_bytes(body).ok()?;
-    (crc32c(&body[..body.len() - rest.len()]) == u32::from_be_bytes(*crc)).then_some(point)
+    let (value, rest) = postcard::take_from_bytes(body).ok()?;
+    (crc32c(&body[..body.len() - rest.len()]) == u32::from_be_bytes(*crc)).then_some(value)
+}
+
+fn encode_checksummed(value: &impl Serialize) -> Vec<u8> {
+    let body = postcard::to_extend(value, Vec::new()).expect("postcard can encode every point and fork");
+    [&crc32c(&body).to_be_bytes()[..], &body].concat()
 }
 
 fn write_committed_point(paths: &QuorumPaths, point: HistoryPoint) -> io::Result<()> {
-    let body = postcard::to_extend(&point, Vec::new()).expect("postcard can encode every point");
     let file = paths.disk.open_volatile(&paths.log_dir.join(COMMITTED_POINT_FILE))?;
-    file.write_now(0, &[&crc32c(&body).to_be_bytes()[..], &body].concat())
+    file.write_now(0, &encode_checksummed(&point))
 }
 
 impl ControllerCell {
@@ -50,8 +69,14 @@ impl ControllerCell {
         self.cell.lock().ok()?.cell.quorum().history_conflict()
     }
 
-    /// Notifies the host if `events` show a conflict, whichever side leads. Must run without the quorum's lock.
+    /// Notifies the host if `events` show a conflict, whichever side leads, and stores the evidence of a fork. Must run
+    /// without the quorum's lock.
     pub(super) fn report_history_conflict(&self, events: &[QuorumEvent]) {
+        for event in events {
+            if let QuorumEvent::ForkObserved(fork) = event {
+                self.queue_observed_fork(*fork);
+            }
+        }
         let peer = events.iter().find_map(|event| match event {
             QuorumEvent::HistoryRefused(conflict) => Some(conflict.leader),
             QuorumEvent::HistoryMissing(peer) => Some(*peer),
@@ -62,6 +87,16 @@ impl ControllerCell {
         {
             host.on_history_conflict(peer);
         }
+    }
+
+    fn queue_observed_fork(&self, fork: ObservedFork) {
+        let Some(paths) = self.paths() else { return };
+        self.shell.jobs.submit(move || {
+            let path = paths.log_dir.join(OBSERVED_FORK_FILE);
+            if let Err(error) = replace_file(&*paths.disk, &path, &encode_checksummed(&fork)) {
+                tracing::warn!(%error, "failed to store that another node has different metadata");
+            }
+        });
     }
 
     /// Queues the write of the current commit point. Must precede the job that applies the committed records.

@@ -175,6 +175,13 @@ fn log(event: &QuorumEvent) {
                  were wiped or rolled back, stop them and that node, and run `highwater cluster recover-quorum` there"
             );
         }
+        QuorumEvent::ForkObserved(fork) => {
+            tracing::warn!(
+                node = fork.replica.id.0,
+                "another node has committed metadata that this node lacks, so `highwater cluster recover-quorum` on \
+                 this node would discard them"
+            );
+        }
         QuorumEvent::BadRecords(from) => {
             tracing::error!(
                 from = from.id.0,

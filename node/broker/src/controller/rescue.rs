@@ -16,7 +16,9 @@ use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::rescue::{LocalPartitionLog, RescuedMetadata, SurvivingNode};
 use highwater_core::metadata::{Controller, METADATA_TOPIC, MetadataImage};
 use highwater_core::quorum::recovery_source::MetadataSummary;
-use highwater_core::quorum::{Lineage, ReplicaKey, SnapshotId, Voter, VoterSet, recovery_epoch};
+use highwater_core::quorum::{
+    Lineage, ObservedFork, ReplicaKey, SnapshotId, Voter, VoterSet, recovery_epoch,
+};
 use highwater_core::time::Timestamp;
 use highwater_core::transport::PEER_LISTENER;
 use std::path::{Path, PathBuf};
@@ -81,6 +83,8 @@ pub(super) struct LocalMetadata {
     me: ReplicaKey,
     vote: VoteState,
     copy: SalvagedMetadata,
+    /// A node that has shown committed metadata which this copy lacks, and has not joined this history since.
+    pub(super) forked_node: Option<BrokerId>,
 }
 
 impl LocalMetadata {
@@ -102,13 +106,19 @@ impl LocalMetadata {
         let is_sole_voter = copy.voters.keys().eq([me]);
         copy.committed =
             if is_sole_voter { end } else { copy.committed.max(vote.committed).max(stored_end).min(end) };
+        let is_unresolved = |fork: &ObservedFork| {
+            let broker_epoch = copy.image.broker(fork.replica.id).map(|broker| broker.epoch);
+            fork.is_unresolved(copy.last_epoch, &copy.voters, broker_epoch)
+        };
+        let forked_node =
+            continuity::read_observed_fork(&paths).filter(is_unresolved).map(|fork| fork.replica.id);
         // Files that are individually readable may still be incomplete or contradict each other.
         if copy.damaged.is_none()
             && (recovery::is_damaged(data_dir, now)? || copy.image.cluster_id().is_none())
         {
             copy.damaged = Some(paths.log_dir);
         }
-        Ok(Self { me, vote, copy })
+        Ok(Self { me, vote, copy, forked_node })
     }
 
     pub(super) fn summary(&self, data_dir: &DataDir) -> MetadataSummary {
@@ -125,7 +135,7 @@ impl RescuePlan {
         newer: Option<SalvagedMetadata>,
         now: Timestamp,
     ) -> Result<Self, RescueError> {
-        let LocalMetadata { me, vote, copy } = local;
+        let LocalMetadata { me, vote, copy, .. } = local;
         let id = me.id;
         let known_end = copy.image.offset();
         let changed_at = copy.changed_at;

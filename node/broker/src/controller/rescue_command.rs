@@ -62,6 +62,13 @@ pub enum RescueCommandError {
         describe(.0)
     )]
     HistoriesDiverged(Vec<OtherNode>),
+    /// A node that cannot be queried now had committed metadata that the recovery would discard.
+    #[error(
+        "node {0} had committed metadata that this node lacks when both last ran, so one of them has followed wiped or \
+         rolled-back controllers, and their offsets are not comparable. If node {0} has logged \"lacks metadata that this \
+         node has seen committed\", run this command there. To discard its metadata, add --execute --force"
+    )]
+    ForkObserved(BrokerId),
     /// Running nodes may have newer metadata, but do not send them.
     #[error(
         "other nodes may have newer metadata, but cannot be queried for them: {}. If they require TLS or \
@@ -191,6 +198,15 @@ impl<D: Dial + Clone> RescueCommand<D> {
             Some(cluster_id) => self.query_cluster(id, cluster_id, &local.summary(&data_dir)).await?,
             None => ClusterFindings::default(),
         };
+        // The metadata of a node that responds have been compared already.
+        let has_responded = |id| {
+            other_nodes.iter().any(|node| node.id == id && !matches!(node.status, CopyStatus::Unknown(_)))
+        };
+        if let Some(node) = local.forked_node.filter(|node| !has_responded(*node))
+            && self.mode != RescueMode::Force
+        {
+            return Err(RescueCommandError::ForkObserved(node));
+        }
         let (newer, newer_copy) = newer.unzip();
         let plan = RescuePlan::plan(&data_dir, local, newer_copy, self.clock.timestamp()).map_err(failed)?;
         let should_execute = self.mode != RescueMode::DryRun && !plan.is_unnecessary;

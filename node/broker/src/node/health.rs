@@ -123,7 +123,7 @@ impl Node {
 
     fn history_finding(&self) -> Option<NodeFinding> {
         let problem = self.controller().history_conflict()?.problem();
-        let remedy = format!("{}.", HistoryConflict::REMEDY);
+        let remedy = HistoryConflict::remedy("this node");
         Some(NodeFinding::new(self.id(), FindingKind::HistoryRefused, problem, remedy))
     }
 
@@ -135,7 +135,7 @@ impl Node {
             "it has committed metadata that controller {} lacks, so one side has started on an empty or outdated disk",
             self.id()
         );
-        let remedy = format!("{}.", HistoryConflict::REMEDY);
+        let remedy = HistoryConflict::remedy(&format!("node {node}"));
         Some(NodeFinding::new(node, FindingKind::HistoryRefused, problem, remedy))
     }
 

@@ -6,6 +6,7 @@ use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{align_right, table, text};
+use highwater_core::health::FindingKind;
 use highwater_operations::health::{HealthReport, HealthSummary};
 use highwater_operations::words::plain;
 use highwater_operations::{CliError, tiers};
@@ -137,7 +138,13 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         };
         let nodes: Vec<_> = brokers.brokers.iter().map(node).collect();
         let dedicated_controllers = quorum.as_ref().map(|quorum| dedicated_controllers(quorum, &nodes));
-        let missing_votes = quorum.as_ref().map(quorum::Quorum::missing_votes).unwrap_or_default();
+        // A voter that refuses the controller's history looks silent, and must not be removed.
+        let has_history_conflict =
+            health.findings.iter().any(|it| it.kind == FindingKind::HistoryRefused.name());
+        let missing_votes = match &quorum {
+            Some(quorum) if !has_history_conflict => quorum.missing_votes(),
+            _ => Vec::new(),
+        };
         // Prefer the quorum's leader: `DescribeCluster` names a broker instead of a dedicated controller.
         let controller = quorum.map_or(brokers.controller, |quorum| quorum.leader);
         let controller = controller.filter(|_| stale.is_none());

@@ -56,7 +56,7 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     execute: ExecuteArgs,
     /// Override the safety checks. Without --force, the command refuses to rebuild the quorum if any process responds
     /// at another voter's address. It also refuses if a node that is still running has metadata that the command cannot
-    /// read or would discard. Requires --execute
+    /// read or would discard, or if a stopped node is known to have such metadata. Requires --execute
     #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }

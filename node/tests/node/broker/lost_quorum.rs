@@ -311,7 +311,16 @@ fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_dire
     cluster.start([2, 3]).into_iter().for_each(Broker::kill);
     fs::remove_dir_all(cluster.dir(2)).unwrap();
     fs::rename(&snapshot, cluster.dir(2)).unwrap();
-    cluster.start([1, 2]).into_iter().for_each(Broker::kill);
+    let forked = cluster.start([1, 2]);
+    let original = cluster.serve(3).spawn();
+    let has_observed_fork = |id| cluster.dir(id).join("__cluster_metadata-0/observed-fork").exists();
+    Retry::within(TEST_TIMEOUT).run(|| ensure([1, 2].into_iter().all(has_observed_fork), || original.log()));
+    original.kill();
+    forked.into_iter().for_each(Broker::kill);
+    for id in [1, 2] {
+        let refusal = recover(&cluster.dir(id), &["--execute"]).unwrap_err();
+        assert!(refusal.contains("node 3 had committed metadata that this node lacks"), "{refusal}");
+    }
 
     recover(&cluster.dir(3), &["--execute"]).unwrap();
     let _three = cluster.start([3]);
