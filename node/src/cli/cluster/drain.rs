@@ -16,7 +16,7 @@ use highwater_command_support::output::{count, note};
 use highwater_core::health::{FindingKind, NodeFinding, REDUNDANT_RACKS_MIN};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
-use highwater_core::voters::{IsVoteMoving, MembershipAction};
+use highwater_core::voters::{IsVoteMoving, MembershipAction, VOTERS_MIN};
 use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, after_applying};
@@ -267,11 +267,12 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
         findings: Vec::new(),
     };
     permissions::check_alter_cluster(client).await?;
+    let quorum = describe_quorum(client).await?;
+    warn_about_vote(quorum.as_ref(), node);
     if dry_run {
         check_configurable(client, node).await?;
         return Ok(done);
     }
-    let quorum = describe_quorum(client).await?;
     set_drained(client, node, true).await?;
     let incomplete = |error| {
         after_applying(error, [format!("node {node} is drained, until `highwater cluster undrain {node}`")])
@@ -333,6 +334,7 @@ async fn decommission_controller(
     let had_vote = has_vote(quorum.as_ref(), node);
     if had_vote {
         warn_about_loss(client, node).await;
+        warn_about_vote(quorum.as_ref(), node);
     }
     let done = Decommissioned {
         node,
@@ -410,6 +412,20 @@ async fn warn_about_loss(client: &Client, node: i32) {
     for warning in highwater_operations::health::loss_warnings(client, node).await {
         note(warning);
     }
+}
+
+/// Warns if the quorum needs a successor for the vote of `node`. Only the controller knows which nodes may vote.
+fn warn_about_vote(quorum: Option<&Quorum>, node: i32) {
+    let Some(quorum) = quorum.filter(|quorum| voter_ids(quorum).contains(&node)) else { return };
+    let absent = quorum.voters_blocking_removal(node);
+    let consequence = if !absent.is_empty() {
+        format!("it keeps its vote until these voters return: {}", super::partitions::ids(&absent))
+    } else if voter_ids(quorum).len() <= VOTERS_MIN {
+        "fewer than three voters remain, and the quorum stops if any of them fails".to_owned()
+    } else {
+        return;
+    };
+    note(format!("node {node} is a voter: unless another running node can take its vote, {consequence}"));
 }
 
 /// Returns a warning if the removal of `node` removes its rack, and leaves too few racks to survive the loss of one.
