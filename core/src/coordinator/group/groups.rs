@@ -7,6 +7,7 @@ use super::assigned::AssignedGroup;
 use super::classic::ClassicGroup;
 use super::share::ShareGroup;
 use crate::sorted::SortedMap;
+use crate::time::Instant;
 
 /// A classic, share, consumer or streams group.
 #[derive(Debug)]
@@ -80,29 +81,34 @@ impl GroupType for ShareGroup {
 
 /// The in-memory groups of one partition of `__consumer_offsets`, keyed by group id.
 #[derive(Debug, Default)]
-pub(super) struct GroupTable(SortedMap<String, Group>);
+pub(super) struct GroupTable {
+    groups: SortedMap<String, Group>,
+    /// When a mirror last reported each topic as a copy that awaits its promotion. Offsets in it do not expire for one
+    /// retention period from then.
+    pub(super) copy_reported_at: SortedMap<String, Instant>,
+}
 
 impl GroupTable {
     /// Returns the group with this id, regardless of its type.
     pub(super) fn find(&self, group_id: &str) -> Option<&Group> {
-        self.0.get(group_id)
+        self.groups.get(group_id)
     }
 
     pub(super) fn find_mut(&mut self, group_id: &str) -> Option<&mut Group> {
-        self.0.get_mut(group_id)
+        self.groups.get_mut(group_id)
     }
 
     pub(super) fn get<G: GroupType>(&self, group_id: &str) -> Option<&G> {
-        self.0.get(group_id).and_then(G::downcast)
+        self.groups.get(group_id).and_then(G::downcast)
     }
 
     pub(super) fn get_mut<G: GroupType>(&mut self, group_id: &str) -> Option<&mut G> {
-        self.0.get_mut(group_id).and_then(G::downcast_mut)
+        self.groups.get_mut(group_id).and_then(G::downcast_mut)
     }
 
     /// Returns whether this id belongs to a group whose type is not `G`.
     pub(super) fn has_other_type<G: GroupType>(&self, group_id: &str) -> bool {
-        self.0.get(group_id).is_some_and(|group| G::downcast(group).is_none())
+        self.groups.get(group_id).is_some_and(|group| G::downcast(group).is_none())
     }
 
     /// Returns the group with this id, and creates it first if the id is unused. Returns `None` if the id
@@ -112,21 +118,21 @@ impl GroupTable {
         group_id: &str,
         create: impl FnOnce() -> G,
     ) -> Option<&mut G> {
-        G::downcast_mut(self.0.entry(group_id.to_owned()).or_insert_with(|| create().into_group()))
+        G::downcast_mut(self.groups.entry(group_id.to_owned()).or_insert_with(|| create().into_group()))
     }
 
     /// Inserts `group` under this id, replacing any existing group of any type.
     pub(super) fn replace(&mut self, group_id: &str, group: impl GroupType) {
-        self.0.insert(group_id.to_owned(), group.into_group());
+        self.groups.insert(group_id.to_owned(), group.into_group());
     }
 
     pub(super) fn remove(&mut self, group_id: &str) {
-        self.0.remove(group_id);
+        self.groups.remove(group_id);
     }
 
     /// Iterates over all groups in the order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Group)> {
-        self.0.iter().map(|(group_id, group)| (group_id.as_str(), group))
+        self.groups.iter().map(|(group_id, group)| (group_id.as_str(), group))
     }
 
     pub(super) fn of_type<G: GroupType>(&self) -> impl Iterator<Item = (&str, &G)> {
@@ -134,7 +140,7 @@ impl GroupTable {
     }
 
     pub(super) fn into_groups(self) -> impl Iterator<Item = Group> {
-        self.0.into_values()
+        self.groups.into_values()
     }
 }
 

@@ -402,7 +402,9 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::CopyOffsets(request) => planner.copy_offsets(groups, token, &request),
             GroupRequest::AttachOffsets(request) => planner.attach_offsets(groups, token, &request),
             GroupRequest::RestoreOffsets(request) => planner.restore_offsets(groups, token, &request),
-            GroupRequest::MirroredOffsets(topics) => planner.report_mirrored_offsets(groups, token, &topics),
+            GroupRequest::MirroredOffsets(topics, copies) => {
+                planner.report_mirrored_offsets(groups, token, &topics, copies)
+            }
             GroupRequest::Skip(time) => planner.skip_time(token, time),
             GroupRequest::Expire(group_id, member_id) => {
                 planner.force_session_expiry(groups, token, &group_id, &member_id);

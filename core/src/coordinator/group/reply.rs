@@ -94,7 +94,7 @@ pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupRe
         GroupRequest::CopyOffsets(_) => GroupReply::CopyOffsets(Err(error_code)),
         GroupRequest::RewindOffsets(_) => GroupReply::RewindOffsets(Err(error_code)),
         GroupRequest::AttachOffsets(_) => GroupReply::AttachOffsets(Err(error_code)),
-        GroupRequest::MirroredOffsets(_) => GroupReply::MirroredOffsets(Err(error_code)),
+        GroupRequest::MirroredOffsets(..) => GroupReply::MirroredOffsets(Err(error_code)),
         GroupRequest::OffsetCommit(_, request) => {
             GroupReply::OffsetCommit(commit_error_response(&request, error_code))
         }

@@ -101,6 +101,7 @@ coordinator_requests! {
     RestoreOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
     /// Returns the status of each group that has committed offsets in `topics` or consumes them, and the id of
     /// each share group. `topics` holds the names and ids of the topics that a mirror copies from another
-    /// cluster. The request also prevents the offsets copied from that cluster from expiring.
-    MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
+    /// cluster. The request also prevents the offsets copied from that cluster from expiring, and all offsets in
+    /// the `copies`, which are those of the topics that are not writable yet.
+    MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>, copies: Vec<String>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
 }

@@ -194,6 +194,7 @@ script_tests! {
     group_size,
     leaving,
     offsets,
+    offsets_in_copies,
     expiry,
     operators,
     fail_over,

@@ -200,9 +200,17 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
         "commit" => GroupRequest::OffsetCommit(args.number("v", 9), parse_offset_commit(args, group_id)),
         "copy-offsets" => GroupRequest::CopyOffsets(parse_offset_commit(args, group_id)),
         "attach-offsets" => GroupRequest::AttachOffsets(parse_offset_commit(args, group_id)),
+        "copy-status" => {
+            let name = topic_name(args.positional[0]);
+            let topics = [(name.clone(), TopicId(topic_id(args.positional[0]).0))];
+            GroupRequest::MirroredOffsets(std::sync::Arc::new(topics.into_iter().collect()), vec![name])
+        }
         "mirrored-offsets" => {
             let topic = |name: &&str| (topic_name(name), TopicId(topic_id(name).0));
-            GroupRequest::MirroredOffsets(std::sync::Arc::new(args.positional.iter().map(topic).collect()))
+            GroupRequest::MirroredOffsets(
+                std::sync::Arc::new(args.positional.iter().map(topic).collect()),
+                Vec::new(),
+            )
         }
         "fetch" => GroupRequest::OffsetFetch(parse_offset_fetch(args, group_id)),
         "offset-delete" => GroupRequest::OffsetDelete(parse_offset_delete(args, group_id)),

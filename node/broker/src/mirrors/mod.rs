@@ -308,12 +308,12 @@ impl MirrorHost for BrokerMirrorHost {
         let (done, result) = oneshot::channel();
         let Some(partition) = self.partition(coordinator) else { return result };
         let (sender, receiver) = oneshot::channel();
-        partition.request_coordinator(MirroredOffsets(topics.clone()), |groups| drop(sender.send(groups)));
-        let copier = ShareOffsetCopier {
-            coordinator: Arc::downgrade(&partition),
-            shares: self.shares.clone(),
-            image: self.image(),
-        };
+        let image = self.image();
+        let copies = topics.iter().filter(|(_, id)| image.mirrors().role_of(**id).is_some());
+        let request = MirroredOffsets(topics.clone(), copies.map(|(name, _)| name.clone()).collect());
+        partition.request_coordinator(request, |groups| drop(sender.send(groups)));
+        let copier =
+            ShareOffsetCopier { coordinator: Arc::downgrade(&partition), shares: self.shares.clone(), image };
         tokio::spawn(async move {
             let groups = async {
                 copier

@@ -126,12 +126,17 @@ impl GroupPlanner<'_> {
 
     /// Replies with each group's offsets and activity in the mirrored `topics`, and rewrites copied offsets
     /// that would otherwise expire.
+    ///
+    /// The groups' own offsets in the `copies` stop expiring, too. A group that waits for a promotion would otherwise
+    /// fall back to its older offsets at the source.
     pub(in super::super) fn report_mirrored_offsets(
         &mut self,
-        groups: &GroupTable,
+        groups: &mut GroupTable,
         token: Token,
         topics: &SortedMap<String, TopicId>,
+        copies: Vec<String>,
     ) {
+        groups.copy_reported_at.extend(copies.into_iter().map(|topic| (topic, self.now.mono)));
         let ids = SortedSet::from_iter(
             groups.iter().map(|(id, _)| id).chain(self.durable.offsets.keys().map(String::as_str)),
         );

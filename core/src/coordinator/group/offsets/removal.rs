@@ -113,6 +113,7 @@ impl GroupPlanner<'_> {
     /// check.
     pub(in super::super) fn expire_offsets(&mut self, groups: &mut GroupTable) {
         self.arm_expiry();
+        groups.copy_reported_at.retain(|_, at| self.now.mono.since(*at) < self.config.offsets_retention);
         let mut emptied = Vec::new();
         for (group_id, group) in groups.iter() {
             let (retention_start, is_unused) = match group {
@@ -123,7 +124,7 @@ impl GroupPlanner<'_> {
                 ),
                 Group::Share(_) => continue,
             };
-            if self.expire_group_offsets(group_id, group, retention_start) && is_unused {
+            if self.expire_group_offsets(groups, group_id, group, retention_start) && is_unused {
                 emptied.push(group_id.to_owned());
             }
         }
@@ -148,6 +149,7 @@ impl GroupPlanner<'_> {
     /// pending offsets left.
     fn expire_group_offsets(
         &mut self,
+        groups: &GroupTable,
         group_id: &str,
         group: &Group,
         retention_start: Option<RetentionStart>,
@@ -159,9 +161,9 @@ impl GroupPlanner<'_> {
         };
         let mut all_expired = has_no_pending;
         for (topic, partitions) in topics {
-            let subscribed = group.is_subscribed_to(topic);
+            let is_in_use = group.is_subscribed_to(topic) || groups.copy_reported_at.contains_key(topic);
             for (partition, offset) in partitions {
-                if !subscribed
+                if !is_in_use
                     && self.is_expired(offset, retention_start)
                     && !self.durable.pending.contains(group_id, topic, *partition)
                 {
