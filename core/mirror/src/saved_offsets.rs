@@ -58,11 +58,13 @@ pub fn findings_for_groups(
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        let finding = MirrorFinding::for_topic(
-            verdict,
-            &topic.name,
-            describe(image, mirror, selection, key, saved, state),
-        );
+        let mut text = describe(image, mirror, selection, key, saved, state);
+        if let Some(current) = own_offsets(key, saved, groups)
+            && differs_from_saved_offsets(key, saved, groups)
+        {
+            text += &list_offsets("The group has since committed", current);
+        }
+        let finding = MirrorFinding::for_topic(verdict, &topic.name, text);
         let needs_decision = is_copying(image, topic)
             && match state {
                 SavedOffsetsState::Pending | SavedOffsetsState::Restored => {

@@ -14,3 +14,4 @@ mod names;
 pub mod reset;
 pub mod settings;
 pub mod share;
+pub mod subscribers;

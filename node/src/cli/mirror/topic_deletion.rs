@@ -11,6 +11,7 @@ use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
+use highwater_operations::groups::subscribers::subscribed_groups;
 use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
 use highwater_protocol::messages::ApiVersionsRequest;
 use std::ops::Range;
@@ -33,6 +34,8 @@ pub(in crate::cli) struct MirrorLosses {
     lost_retention: Vec<(String, String)>,
     /// Why the deletion needs `--force`.
     refusals: Vec<String>,
+    /// The topics whose offsets the cluster saves for their next copy.
+    saved_offsets: Vec<String>,
     /// The writable partitions that may have records that were produced here.
     produced: Vec<WritablePartition>,
     /// The topics that deleted mirrors have made writable, and that no mirror compares with the source.
@@ -58,8 +61,11 @@ impl MirrorLosses {
             if status.topics.is_empty() {
                 continue;
             }
+            let names = status.topics.iter().map(|topic| topic.name.clone());
             if level < FORMAT_REDUNDANCY {
-                losses.unsaved_offsets.extend(status.topics.iter().map(|topic| topic.name.clone()));
+                losses.unsaved_offsets.extend(names);
+            } else {
+                losses.saved_offsets.extend(names);
             }
             let impact = assess(client, &status, level).await;
             losses.migrated.retain_uncompared(&mut status, &impact);
@@ -107,6 +113,22 @@ impl MirrorLosses {
             "nothing is deleted, because a new copy may not bring all records back\n  {}\n  --force deletes them anyway",
             self.refusals.join("\n  ")
         )))
+    }
+
+    /// Refuses a deletion while consumers are running. They would carry their positions over to the next copy, which
+    /// may have other records at those offsets, and overwrite the restored offsets.
+    pub(in crate::cli) async fn check_consumers(&self, client: &Client) -> Result<(), CliError> {
+        for topic in &self.saved_offsets {
+            let groups = subscribed_groups(client, topic).await?;
+            if !groups.is_empty() {
+                return Err(CliError::new(format!(
+                    "nothing is deleted, because these groups still consume {topic}, and could skip records of its next \
+                     copy: {}\n  stop their consumers, and repeat this command; --force deletes the topic anyway",
+                    format_name_list(&groups)
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the warnings for the `deleted` topics.

@@ -3,7 +3,6 @@
 //! `highwater_tier::restore::command` makes all decisions. This module parses the flags, sends the requests, prints
 //! the result, and waits until the restored partitions serve clients.
 
-mod consumers;
 mod errors;
 mod host;
 mod leaders;

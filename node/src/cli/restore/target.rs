@@ -1,7 +1,7 @@
 //! The requests to the active controller of a restore's target cluster.
 
 use super::errors::describe;
-use super::{RestoreArgs, consumers, with_progress};
+use super::{RestoreArgs, with_progress};
 use crate::cli::backup;
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, Subject};
@@ -11,6 +11,7 @@ use highwater_core::replica::Isolation;
 use highwater_core::security::{Acl, AclFilter, ResourceType};
 use highwater_input::position::{EndPosition, LogPosition};
 use highwater_operations::client::Client;
+use highwater_operations::groups::subscribers::subscribed_groups;
 use highwater_operations::{CliError, access};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
@@ -125,7 +126,7 @@ impl RestoreTarget for ConnectedCluster<'_> {
     }
 
     async fn consuming_groups(&self, name: &str) -> Result<Vec<String>, CommandError> {
-        consumers::subscribed_groups(self.client, name).await.map_err(CommandError)
+        subscribed_groups(self.client, name).await.map_err(CommandError)
     }
 
     async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {

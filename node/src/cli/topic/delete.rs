@@ -24,7 +24,8 @@ pub(in crate::cli) struct DeleteArgs {
     /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Delete a mirror's copy or promoted topic even if the source does not confirm that it still has the copied records
+    /// Delete a mirror's copy or promoted topic even if consumers are reading it, or the source does not confirm that it
+    /// still has the copied records
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -48,6 +49,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         let losses = MirrorLosses::find(&cluster, &args.topics).await;
         if !args.force {
             losses.check()?;
+            losses.check_consumers(&cluster).await?;
         }
         if mode.is_dry_run() {
             let not_backed_up = unsaved::find(&cluster, &args.topics).await;

@@ -270,3 +270,16 @@ fn a_rollback_does_not_guess_the_source_offsets_of_a_group_that_was_left_out() {
         new.run_ok("mirror promote old --accept offsets");
     });
 }
+
+#[test]
+fn a_running_consumer_blocks_the_deletion_of_a_copy() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        let member = new.spawn("consume orders --group billing --follow");
+        new.until("group describe billing", "Stable");
+        new.assert_output("topic delete orders", 1, "still consume orders");
+        drop(member);
+        new.run_ok("topic delete orders");
+    });
+}

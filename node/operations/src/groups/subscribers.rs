@@ -3,12 +3,11 @@
 //! A deletion can empty a member's assignment while its client keeps the position, so subscriptions count too. Members
 //! of share groups have no positions: the brokers track their progress by topic id.
 
-use super::target::POLL_INTERVAL;
+use super::committed::{self, send_to_coordinator};
+use super::list::listing;
+use crate::CliError;
+use crate::client::Client;
 use highwater_core::pattern::{Pattern, PatternLimits};
-use highwater_operations::CliError;
-use highwater_operations::client::Client;
-use highwater_operations::groups::committed::{self, send_to_coordinator};
-use highwater_operations::groups::list::listing;
 use highwater_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
     ConsumerProtocolSubscription, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
@@ -18,9 +17,10 @@ use std::time::{Duration, Instant};
 
 /// How long the search waits, in total, for classic groups to finish their rebalances.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the groups with members that subscribe to `topic`, or whose subscriptions are unknown.
-pub(super) async fn subscribed_groups(client: &Client, topic: &str) -> Result<Vec<String>, CliError> {
+pub async fn subscribed_groups(client: &Client, topic: &str) -> Result<Vec<String>, CliError> {
     let deadline = Instant::now() + REBALANCE_TIMEOUT;
     let mut subscribed = Vec::new();
     for listed in listing(client, None, drop).await?.into_iter().filter(|group| group.state != "Empty") {
