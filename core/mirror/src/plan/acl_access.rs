@@ -77,6 +77,15 @@ impl<'a> AccessComparison<'a> {
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 
+    /// Returns a finding that needs a decision if a grant from another source, such as that of a rehearsal, gives
+    /// access to this source's copies.
+    pub(super) fn foreign_grant_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
+        if acl.permission != Allow || !self.topics.is_recorded_by_other_source(acl) {
+            return None;
+        }
+        self.decision(acl, "This ACL came from another source cluster")
+    }
+
     /// Whether copying `grant` would give new access to `topic`. A denial in `source_acls` arrives with the grant.
     pub(super) fn would_open(&self, grant: &Acl, topic: &str, source_acls: &SortedSet<Acl>) -> bool {
         let is_unaffected = |part: &Acl| {

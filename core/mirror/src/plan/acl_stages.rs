@@ -1,6 +1,7 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
+use super::acl_overlap::narrower_by_name;
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use super::format_name_list;
@@ -47,6 +48,8 @@ impl SyncDraft<'_> {
                 && let Some(finding) = self.opening_grant_finding(acl, source_acls, topics, access)
             {
                 self.findings.push(finding);
+            } else if is_new_grant && let Some(finding) = self.regrant_finding(acl, topics) {
+                self.findings.push(finding);
             } else {
                 admitted.insert(acl.clone());
             }
@@ -75,17 +78,38 @@ impl SyncDraft<'_> {
         names
     }
 
+    /// Iterates over the copied grants that an operator has deleted.
+    fn revoked_grants(&self) -> impl Iterator<Item = &Acl> {
+        self.copied_rules.iter().chain(self.copied_by_siblings.iter()).filter_map(|rule| {
+            let CopiedRule::Acl(acl) = rule else { return None };
+            (acl.permission == Permission::Allow && !self.image().security().acls.contains(acl))
+                .then_some(acl)
+        })
+    }
+
     /// Whether an operator has deleted a copied grant of `principal` on `topic`.
     fn has_revoked_grant(&self, principal: &str, topic: &str) -> bool {
-        self.copied_rules.iter().chain(self.copied_by_siblings.iter()).any(|rule| {
-            let CopiedRule::Acl(acl) = rule else { return false };
-            let is_topic_grant =
-                acl.permission == Permission::Allow && acl.resource_type == ResourceType::Topic;
-            is_topic_grant
-                && acl.principal == principal
-                && acl.covers_name(topic)
-                && !self.image().security().acls.contains(acl)
+        self.revoked_grants().any(|acl| {
+            acl.resource_type == ResourceType::Topic && acl.principal == principal && acl.covers_name(topic)
         })
+    }
+
+    /// Returns a finding if `grant`, on a resource other than topics, would give back access that an operator has
+    /// revoked since a promotion.
+    fn regrant_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
+        if grant.resource_type == ResourceType::Topic || topics.owner(grant) != AclOwner::Shared {
+            return None;
+        }
+        let revoked = self.revoked_grants().find(|revoked| {
+            revoked.principal == grant.principal
+                && grant.includes(revoked)
+                && narrower_by_name(grant, revoked).is_some()
+        })?;
+        let sentence = format!(
+            "This ACL is not copied, because it would restore access that was revoked here ({revoked}): {grant}. \
+             `highwater acl allow` sets it here."
+        );
+        Some(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls))
     }
 
     /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
@@ -170,7 +194,12 @@ impl SyncDraft<'_> {
         let exclusion = compile_exclusion(&self.options.excluded_acls);
         removed.retain(|acl| {
             if !self.image().security().acls.contains(acl) {
-                return true;
+                // The entry of a grant that an operator has deleted must outlive the source's grant, which the source
+                // may replace with an equal or a wider one.
+                let protects_promoted_topic = acl.permission == Permission::Allow
+                    && topics.is_used_after_migration(acl)
+                    && !topics.is_declared_standby();
+                return !protects_promoted_topic;
             }
             if let Some(reason) = topics.unrelated_use(self.image(), acl) {
                 let sentence = format!(
@@ -343,7 +372,9 @@ impl SyncDraft<'_> {
             if is_tracked {
                 continue;
             }
-            if let Some(finding) = self.failback_finding(acl, access) {
+            if let Some(finding) =
+                self.failback_finding(acl, access).or_else(|| access.foreign_grant_finding(acl))
+            {
                 self.findings.push(finding);
             } else if self.may_be_leftover(acl, access)
                 && let Some(finding) = access.decision(acl, "Only this cluster has this ACL")

@@ -247,7 +247,9 @@ impl SyncDraft<'_> {
             if covered.is_empty() || self.was_copied(acl) || self.is_undecided_release(acl, topics) {
                 continue;
             }
-            if let Some(finding) = self.failback_finding(acl, access) {
+            if let Some(finding) =
+                self.failback_finding(acl, access).or_else(|| access.foreign_grant_finding(acl))
+            {
                 self.findings.push(finding);
                 continue;
             }

@@ -153,6 +153,8 @@ pub(crate) struct MirrorFixture {
     /// All fetch requests that the mirror has sent to the source, in order.
     pub(crate) fetches: Vec<FetchRequest>,
     id_batch_count: u8,
+    /// The settings file of the controller that plans the mirror's changes.
+    pub(crate) config: ConfigMap,
 }
 
 impl MirrorFixture {
@@ -176,8 +178,16 @@ impl MirrorFixture {
             Record::RegisterBroker { id: LOCAL_BROKER, registration },
         ]);
         let (replicas, copier) = (TargetReplicas::default(), MirrorCopier::new(mirror));
-        let mut fixture =
-            Self { image, replicas, copier, source, now_ms: 0, fetches: Vec::new(), id_batch_count: 0 };
+        let mut fixture = Self {
+            image,
+            replicas,
+            copier,
+            source,
+            now_ms: 0,
+            fetches: Vec::new(),
+            id_batch_count: 0,
+            config: ConfigMap::new(),
+        };
         fixture.commit(plan::create(&fixture.image, MIRROR_NAME, mirror));
         fixture.follow(&fixture.source.catalog());
         fixture
@@ -242,7 +252,7 @@ impl MirrorFixture {
             let topic_ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(id));
             let (records, findings) = plan::follow(
                 &self.image,
-                CONTEXT,
+                PlanContext { static_config: &self.config, ..CONTEXT },
                 MIRROR_NAME,
                 catalog,
                 (&topic_ids, time_at(self.now_ms).wall),

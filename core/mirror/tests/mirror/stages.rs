@@ -36,6 +36,11 @@ fn completed_stage(acls: &[Acl]) -> MirrorFixture {
     fixture
 }
 
+fn with_authorizer(mut fixture: MirrorFixture) -> MirrorFixture {
+    fixture.config.insert("authorizer.class.name".to_owned(), "StandardAuthorizer".to_owned());
+    fixture
+}
+
 fn forget(fixture: &mut MirrorFixture) {
     fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
     fixture.commit(plan::forget(&fixture.image, CLUSTER));
@@ -75,6 +80,32 @@ fn revocations_spare_only_the_promoted_topic_even_while_it_is_recreated() {
 fn a_revoked_grant_for_both_stages_needs_a_decision() {
     let findings = check_later_stage(&mut completed_stage(&[grant("*")]), &[], &[grant("*")]);
     assert!(findings.contains("still copied. Otherwise `promote` needs --accept acls"), "{findings}");
+}
+
+#[test]
+fn a_grant_revoked_here_stays_revoked_when_the_source_replaces_it() {
+    let on_group = Acl { resource_type: ResourceType::Group, ..grant("readers") };
+    for revoked in [grant("*"), on_group] {
+        for operation in [Operation::Read, Operation::All] {
+            let mut fixture = with_authorizer(completed_stage(std::slice::from_ref(&revoked)));
+            commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(revoked.clone(), false))]);
+            check_later_stage(&mut fixture, &[], &[]);
+            check_later_stage(&mut fixture, &[Acl { operation, ..revoked.clone() }], &[]);
+        }
+    }
+}
+
+#[test]
+fn a_grant_from_another_source_needs_a_decision_if_it_opens_a_copy() {
+    let mut fixture = with_authorizer(first_stage(&[]));
+    let entry = SourceRecord::Rule("staging".to_owned(), CopiedRule::Acl(grant("*")), true);
+    let records = vec![
+        Record::Security(SecurityRecord::Acl(grant("*"), true)),
+        Record::Mirror(MirrorRecord::Source(Box::new(entry))),
+    ];
+    commit_records(&mut fixture, records);
+    let findings = check_later_stage(&mut fixture, &[], &[grant("*")]);
+    assert!(findings.contains("another source cluster") && findings.contains("--accept acls"), "{findings}");
 }
 
 #[test]
