@@ -3,10 +3,13 @@
 //! A rule for a prefix or for all topics becomes a literal rule for the restored topic, so no other topic is affected.
 
 use super::{Controller, PlanContext};
-use crate::metadata::CHECKS_ACLS;
 use crate::metadata::records::Record;
 use crate::metadata::restoration::{DefaultAccess, OriginalTopic, RestorePayload};
-use crate::security::{Acl, Authorizer, PatternType, Permission, Resource, ResourceType, SecurityRecord};
+use crate::metadata::{CHECKS_ACLS, is_internal};
+use crate::security::{
+    Acl, Acls, Authorizer, PatternType, Permission, Resource, ResourceType, SecurityRecord,
+};
+use crate::sorted::SortedSet;
 use crate::text::format_name_list;
 
 /// The effect of a restore on access control.
@@ -58,6 +61,8 @@ impl Controller {
                 plan.find_wider_grants(&rules, &existing, original, &topic.name);
             }
             plan.add_missing_rules(&rules, &existing, &topic.name);
+        } else if before != DefaultAccess::Unchecked {
+            plan.weaknesses.extend(self.find_wider_cluster_grants(restoration));
         }
 
         if let Some(broker) = self.latest.brokers_announcing(CHECKS_ACLS, false).first()
@@ -73,6 +78,30 @@ impl Controller {
             );
         }
         plan
+    }
+
+    /// Describes this cluster's own grants that would open protected topics of a restored cluster.
+    fn find_wider_cluster_grants(&self, restoration: &RestorePayload) -> Option<String> {
+        let mut saved = Acls::default();
+        for record in &restoration.records {
+            if let Record::Security(SecurityRecord::Acl(acl, true)) = record {
+                saved.set(acl, true);
+            }
+        }
+        let mut wider = SortedSet::new();
+        for topic in restoration.topics.iter().filter(|topic| !is_internal(&topic.name)) {
+            let rules = Vec::from_iter(saved.for_resource(Resource::topic(&topic.name)).cloned());
+            if !rules.is_empty() || restoration.protection.default_access == DefaultAccess::Denied {
+                wider.extend(wider_grants(&rules, &self.topic_acls(&topic.name)));
+            }
+        }
+        (!wider.is_empty()).then(|| {
+            format!(
+                "This cluster has grants that the backed-up cluster did not have, and they would apply to the restored \
+                 records: {}. If that is unwanted, deny that access, or run `highwater acl remove`.",
+                format_acls(&Vec::from_iter(wider))
+            )
+        })
     }
 
     fn topic_acls(&self, name: &str) -> Vec<Acl> {
@@ -100,15 +129,7 @@ impl AccessPlan {
 
     /// Reports the `existing` grants for the new name that the original's `rules` neither contain nor deny.
     fn find_wider_grants(&mut self, rules: &[Acl], existing: &[Acl], original: &OriginalTopic, name: &str) {
-        let is_denied = |grant: &Acl| {
-            rules
-                .iter()
-                .chain(existing)
-                .any(|rule| rule.permission == Permission::Deny && rule.includes(grant))
-        };
-        let grants = existing.iter().filter(|acl| acl.permission == Permission::Allow);
-        let wider =
-            Vec::from_iter(grants.filter(|grant| !is_implied(grant, rules) && !is_denied(grant)).cloned());
+        let wider = wider_grants(rules, existing);
         if wider.is_empty() {
             return;
         }
@@ -145,6 +166,15 @@ impl AccessPlan {
             ));
         }
     }
+}
+
+/// Returns the `existing` grants on a topic that its saved `rules` do not contain, and that no ACL denies.
+fn wider_grants(rules: &[Acl], existing: &[Acl]) -> Vec<Acl> {
+    let is_denied = |grant: &Acl| {
+        rules.iter().chain(existing).any(|rule| rule.permission == Permission::Deny && rule.includes(grant))
+    };
+    let grants = existing.iter().filter(|acl| acl.permission == Permission::Allow);
+    grants.filter(|grant| !is_implied(grant, rules) && !is_denied(grant)).cloned().collect()
 }
 
 fn is_implied(acl: &Acl, rules: &[Acl]) -> bool {

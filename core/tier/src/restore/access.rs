@@ -51,6 +51,8 @@ pub struct AclChanges {
     pub removed_users: Vec<String>,
     /// The grants of a topic's original that allow access which was revoked under the restored name.
     pub returning_grants: Vec<Acl>,
+    /// The grants that another cluster's topic has lost in later backups. The restore omits them.
+    pub omitted_grants: Vec<Acl>,
     /// All ACLs of a topic's original in its last backup.
     pub(super) at_deletion: Vec<Acl>,
 }
@@ -60,6 +62,33 @@ impl AclChanges {
     pub(super) fn omit_existing_users(&mut self, existing: &[String]) {
         for users in [&mut self.revoked_users, &mut self.outdated_users, &mut self.removed_users] {
             users.retain(|user| !existing.contains(user));
+        }
+    }
+
+    /// Removes the grants from a topic's `acls` that its `last` ACLs no longer imply, but never leaves the topic open to
+    /// everyone.
+    pub(super) fn drop_revoked_grants(
+        &mut self,
+        acls: &mut Vec<Acl>,
+        last: &[Acl],
+        default_access: DefaultAccess,
+    ) {
+        let is_revoked = |acl: &Acl| {
+            acl.permission == Permission::Allow
+                && !last.iter().any(|rule| rule.permission == Permission::Allow && rule.includes(acl))
+        };
+        if default_access != DefaultAccess::Denied && acls.iter().all(is_revoked) {
+            if last.is_empty() || acls.is_empty() {
+                return;
+            }
+            let grants =
+                Vec::from_iter(last.iter().filter(|acl| acl.permission == Permission::Allow).cloned());
+            acls.extend_from_slice(&grants);
+            self.protective_grants.extend(grants);
+        }
+        self.omitted_grants.extend(acls.extract_if(.., |acl| is_revoked(acl)));
+        for reported in [&mut self.revoked_grants, &mut self.protective_grants] {
+            reported.retain(|grant| !self.omitted_grants.contains(grant));
         }
     }
 

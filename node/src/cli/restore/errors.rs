@@ -63,6 +63,11 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              use `--branch {branch} --at {}` for its first backup, or name an older branch with --branch",
             datetime::format(first)
         )),
+        UnreadableBranch { unreadable, readable } => refusal(format!(
+            "branch {unreadable} may fit this request, but none of its backups can be read\n  \
+             put its objects back from a copy of the store, or choose another branch, such as --branch {readable}; \
+             `highwater backup list` shows them"
+        )),
         Ambiguous { topic, candidates, current_branch } => {
             describe_choice(topic.as_deref(), &candidates, current_branch)
         }

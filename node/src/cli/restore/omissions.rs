@@ -323,6 +323,8 @@ pub(super) fn note_on_ends(
     });
     let later = if params.at.is_some() && !selection.is_newest {
         "A later backup may have further records"
+    } else if selection.presence == TopicPresence::Unknown && !params.is_read_only {
+        "If the topic still exists, a restore first uploads its later records. Otherwise they do not come back"
     } else {
         "Later records, if there were any, had not been uploaded and do not come back"
     };
@@ -454,6 +456,10 @@ fn notes_on_acls(plan: &RestorePlan, presence: TopicPresence) -> Vec<String> {
             &changes.revoked_grants,
             "Warning: the next backup no longer has these grants, so they may have been revoked before that time; \
              `highwater acl remove` revokes them again",
+        ),
+        (
+            &changes.omitted_grants,
+            "The original has since lost these grants, so they do not return; `highwater acl allow` adds them",
         ),
         (&changes.earlier_denials, earlier),
         (

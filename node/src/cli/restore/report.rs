@@ -382,7 +382,9 @@ fn notes_on_empty_topics(plan: &RestorePlan) -> Vec<String> {
         .restoration
         .topics
         .iter()
-        .filter(|topic| !saved.contains(&topic.name) && topic.id != SCHEMAS_TOPIC_ID);
+        .filter(|topic| !saved.contains(&topic.name) && topic.id != SCHEMAS_TOPIC_ID)
+        // The note on later uploads says how to restore the records of these topics.
+        .filter(|topic| plan.later_uploads.iter().all(|upload| upload.topic != topic.name));
     let uploaded = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.end.0 > 0));
     let uploaded = SortedSet::from_iter(uploaded.map(|end| end.topic.clone()));
     let (trimmed, empty): (Vec<String>, Vec<String>) =

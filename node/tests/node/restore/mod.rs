@@ -3,6 +3,7 @@
 mod backups;
 mod omissions;
 mod open_cluster;
+mod other_clusters;
 mod second_attempts;
 mod settings;
 mod topics;

@@ -383,7 +383,7 @@ fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
 }
 
 #[test]
-fn a_time_before_a_new_branch_has_a_backup_needs_a_choice() {
+fn a_new_branch_without_a_readable_backup_needs_a_choice() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");
     fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
@@ -401,6 +401,16 @@ fn a_time_before_a_new_branch_has_a_backup_needs_a_choice() {
     let preview = format!("restore URL --dry-run --at @{}", first.time.0 - 1);
     fixture.assert_fails("", &preview, "had no backup yet");
     fixture.run_ok("", &format!("{preview} --branch 0"));
+
+    new.kill();
+    for path in fixture.objects() {
+        let backup = path.strip_prefix(&root).ok().and_then(|name| BackupName::parse(name.to_str()?));
+        if backup.is_some_and(|name| name.generation == 1) {
+            super::corrupt(path);
+        }
+    }
+    fixture.assert_fails("", "restore URL --dry-run", "branch 1 may fit this request");
+    fixture.run_ok("", "restore URL --dry-run --branch 0");
 }
 
 #[test]

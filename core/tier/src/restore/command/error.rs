@@ -27,6 +27,8 @@ pub enum RestoreError {
     NoBackup(Box<BackupSearch>),
     /// The requested time lies between the restore that started `branch` and the time of its `first` backup.
     BeforeFirstBackup { branch: u32, first: Timestamp },
+    /// A `readable` branch fits the request, but so may another one, whose backups are all `unreadable`.
+    UnreadableBranch { unreadable: u32, readable: u32 },
     /// More than one branch, or more than one topic with this name, fits the request.
     Ambiguous { topic: Option<String>, candidates: Vec<Candidate>, current_branch: Option<u32> },
     /// These clusters wrote to separate copies of the store, which were then merged.

@@ -69,10 +69,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let mut candidates = Vec::new();
         let mut newest = Vec::new();
         let mut branches = Vec::new();
+        let mut unreadable_branch = None;
         for branch in history.fitting_branches(self.params.at, self.params.branch) {
-            let Some(selection) =
-                self.read_newest(&history, branch, &history.base_backups(branch, self.params.at)).await?
-            else {
+            let backups = history.base_backups(branch, self.params.at);
+            let Some(selection) = self.read_newest(&history, branch, &backups).await? else {
+                unreadable_branch = unreadable_branch.or((!backups.is_empty()).then_some(branch.id));
                 continue;
             };
             match &self.params.topic {
@@ -93,6 +94,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .retain(|candidate| self.params.topic_id.is_none_or(|id| candidate.summary.topic_id == Some(id)));
         if let Some(existing) = existing {
             resolve_presence(&mut candidates, existing, history.branch_of_generation(options.generation));
+        }
+        if let Some((unreadable, readable)) = unreadable_branch.zip(candidates.first())
+            && self.params.branch.is_none()
+        {
+            return Err(RestoreError::UnreadableBranch { unreadable, readable: readable.branch });
         }
         let Candidate { branch: id, summary, presence, .. } = match &candidates[..] {
             [] => return Err(self.failed_search(&history, &newest)),

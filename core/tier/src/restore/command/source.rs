@@ -296,17 +296,24 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(())
     }
 
-    /// Protects a topic from another branch with the denials that it last had there. This cluster may never have had them.
-    pub(super) async fn add_denials_of_branch(
+    /// Protects a topic from another branch or cluster with the denials that it last had there, and drops the grants
+    /// that it had lost by then. This cluster may never have seen those changes.
+    pub(super) async fn apply_last_acls(
         &self,
         selection: &Selection,
         plan: &mut RestorePlan,
     ) -> Result<(), RestoreError> {
-        let Some(original) = &mut plan.restoration.protection.topic else { return Ok(()) };
+        let protection = &mut plan.restoration.protection;
+        let Some(original) = &mut protection.topic else { return Ok(()) };
         let later = selection.history.backups_after(selection.branch, selection.selected.backup.name);
-        let (_, mut last) = self.read_source(find_last_acls(&*self.source.store, later, original)).await?;
-        last.retain(|acl| acl.permission == Permission::Deny && !original.acls.contains(acl));
-        original.acls.extend(last);
+        let (_, last) = self.read_source(find_last_acls(&*self.source.store, later, original)).await?;
+        // For its own branches, the controller compares the grants with the current ones.
+        if selection.is_foreign {
+            plan.acl_changes.drop_revoked_grants(&mut original.acls, &last, protection.default_access);
+        }
+        let denials = last.into_iter().filter(|acl| acl.permission == Permission::Deny);
+        let denials = Vec::from_iter(denials.filter(|acl| !original.acls.contains(acl)));
+        original.acls.extend(denials);
         Ok(())
     }
 

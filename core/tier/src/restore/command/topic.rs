@@ -223,8 +223,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             TopicOrigin::Deleted if self.params.is_read_only => {
                 add_acls_at_deletion(self.original_name_usage(home, usages).await?, &mut plan);
             }
-            TopicOrigin::OtherBranch => self.add_denials_of_branch(&selection, &mut plan).await?,
-            TopicOrigin::Deleted | TopicOrigin::Adopted | TopicOrigin::Foreign => {}
+            TopicOrigin::OtherBranch | TopicOrigin::Adopted | TopicOrigin::Foreign => {
+                self.apply_last_acls(&selection, &mut plan).await?;
+            }
+            TopicOrigin::Deleted => {}
         }
         if !matches!(origin, TopicOrigin::Live | TopicOrigin::Deleted)
             && let Some(original) = &mut plan.restoration.protection.topic
