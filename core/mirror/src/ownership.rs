@@ -89,8 +89,8 @@ pub struct TargetTopics {
     has_migrated: bool,
     /// Whether a topic with a promoted name exists.
     has_promoted_topic: bool,
-    /// Whether a topic was promoted from a source that the metadata no longer names.
-    has_unattributed_promotion: bool,
+    /// The topics that were promoted from a source that the metadata no longer names.
+    forgotten_promotions: SortedSet<String>,
     traces: FailoverTraces,
     other_sources: OtherSources,
 }
@@ -102,7 +102,7 @@ impl TargetTopics {
         let migrated = mirrors.history().migrated_names(cluster_id);
         let mut origins = SortedMap::from_iter(migrated.map(|name| (name.to_owned(), TopicOrigin::Promoted)));
         let has_same_source = |name: &str| mirrors.get(name).is_some_and(|it| it.cluster_id == cluster_id);
-        let mut has_unattributed_promotion = false;
+        let mut forgotten_promotions = SortedSet::new();
         for topic in image.topics().filter(|topic| !topic.is_internal()) {
             let origin = origins.entry(topic.name.to_string()).or_insert(TopicOrigin::Unrelated);
             match mirrors.topic(topic.id) {
@@ -111,8 +111,8 @@ impl TargetTopics {
                         if copy.phase.is_writable() { TopicOrigin::Promoted } else { TopicOrigin::Copied };
                 }
                 None if mirrors.history().topic(topic.id).is_none() => {
-                    has_unattributed_promotion |=
-                        topic.partitions.values().any(|it| is_promoted(it.leader_epoch));
+                    let was_promoted = topic.partitions.values().any(|it| is_promoted(it.leader_epoch));
+                    forgotten_promotions.extend(was_promoted.then(|| topic.name.to_string()));
                 }
                 _ => {}
             }
@@ -128,7 +128,7 @@ impl TargetTopics {
             has_promoted_topic,
             earlier_stages,
             has_migrated: mirrors.has_migrated_from(cluster_id),
-            has_unattributed_promotion,
+            forgotten_promotions,
             traces: FailoverTraces::default(),
             other_sources: OtherSources::new(image, cluster_id),
         }
@@ -144,7 +144,7 @@ impl TargetTopics {
         if image.mirrors().history().migrated_names(&catalog.cluster_id).next().is_some() {
             let has_discounted = topics.discount_failovers(image, &catalog.cluster_id);
             let has_promoted_name = topics.names(TopicOrigin::Promoted).next().is_some();
-            topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion;
+            topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion();
             topics.traces.has_only_unused_failovers = has_discounted && !topics.has_migrated;
         }
         let mirrors = image.mirrors();
@@ -194,6 +194,15 @@ impl TargetTopics {
         !names.is_empty()
     }
 
+    const fn has_unattributed_promotion(&self) -> bool {
+        !self.forgotten_promotions.is_empty()
+    }
+
+    /// Iterates over the topics that were promoted from a source that the metadata no longer names.
+    pub(crate) fn forgotten_promotions(&self) -> impl Iterator<Item = &str> {
+        self.forgotten_promotions.iter().map(String::as_str)
+    }
+
     /// Whether changes follow the source even though topics have become writable.
     pub(crate) const fn should_follow_after_failover(&self) -> bool {
         self.traces.has_only_unused_failovers || self.traces.is_declared_standby
@@ -206,7 +215,7 @@ impl TargetTopics {
 
     /// Whether the registry's own settings, and the subjects that name no topic, follow the source.
     pub const fn is_registry_following(&self) -> bool {
-        !self.has_migrated && !self.has_unattributed_promotion && !self.serves_other_source()
+        !self.has_migrated && !self.has_unattributed_promotion() && !self.serves_other_source()
     }
 
     /// Whether the applications of another source may depend on subjects, quotas and settings that belong to no topic.
@@ -249,7 +258,7 @@ impl TargetTopics {
     }
 
     const fn has_only_deleted_promotions(&self) -> bool {
-        self.has_migrated && !self.has_promoted_topic && !self.has_unattributed_promotion
+        self.has_migrated && !self.has_promoted_topic && !self.has_unattributed_promotion()
     }
 
     /// Whether a subject names no topic, and may have a trial's changes. `subject` has no context prefix.
@@ -269,7 +278,7 @@ impl TargetTopics {
         if self.origin_of_subject(subject).is_some() {
             return !self.is_subject_following(subject);
         }
-        self.has_promoted_topic || self.has_unattributed_promotion
+        self.has_promoted_topic || self.has_unattributed_promotion()
     }
 
     fn origin_of_subject(&self, subject: &str) -> Option<TopicOrigin> {
@@ -314,7 +323,7 @@ impl TargetTopics {
     /// A grant on a group or transactional id is attributed to an earlier stage only while one has a topic.
     pub(crate) fn exposed_by(&self, image: &MetadataImage, grant: &Acl) -> Vec<&str> {
         let has_earlier_stage = || {
-            self.has_unattributed_promotion
+            self.has_unattributed_promotion()
                 || self.names(TopicOrigin::Promoted).any(|name| image.topic(name).is_some())
         };
         match grant.resource_type {

@@ -130,7 +130,7 @@ impl PromotionPoints {
         let verb = copy.verb();
         ((*from)? > end).then(|| format!(
             "{group} has read {topic} partition {partition} beyond offset {end}, where it was {verb}, so its offset \
-             here would skip records at the source\n  if you have set that offset there, run `highwater group \
+             here would skip records at the source\n  only if you have set an offset above {end} there, run `highwater group \
              reset-offsets {group} --topic {topic}:{partition} --to-offset {end} --execute` at the source"
         ))
     }

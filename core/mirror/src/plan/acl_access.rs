@@ -78,12 +78,20 @@ impl<'a> AccessComparison<'a> {
     }
 
     /// Returns a finding that needs a decision if a grant from another source, such as that of a rehearsal, gives
-    /// access to this source's copies.
+    /// access to this source's copies. If that source has no topic here, no application needs its other grants, and
+    /// those on the cluster let their users grant themselves any topic.
     pub(super) fn foreign_grant_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
         if acl.permission != Allow || !self.topics.is_recorded_by_other_source(acl) {
             return None;
         }
-        self.decision(acl, "This ACL came from another source cluster")
+        const CAUSE: &str = "This ACL came from another source cluster";
+        let is_leftover = acl.resource_type != ResourceType::Topic && !self.topics.serves_other_source();
+        if is_leftover && !self.is_ignored(acl) {
+            let sentence =
+                format!("{CAUSE}, which has no topic here: {acl}. `{}` ends it.", removal_command(acl));
+            return Some(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
+        }
+        self.decision(acl, CAUSE)
     }
 
     /// Whether copying `grant` would give new access to `topic`. A denial in `source_acls` arrives with the grant.

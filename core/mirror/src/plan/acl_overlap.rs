@@ -36,6 +36,17 @@ pub(super) fn intersect(part: &Acl, other: &Acl) -> Option<Acl> {
     Some(common)
 }
 
+/// Whether two grants allow a common request, if their hosts overlap.
+pub(super) fn may_share_requests(first: &Acl, second: &Acl) -> bool {
+    let shares_operation =
+        first.operation == second.operation || [first.operation, second.operation].contains(&Operation::All);
+    shares_operation && shares_user(first, second) && narrower_by_name(first, second).is_some()
+}
+
+pub(super) fn shares_user(first: &Acl, second: &Acl) -> bool {
+    first.principal == second.principal || first.principal == "User:*" || second.principal == "User:*"
+}
+
 /// Returns the ACL whose resources both ACLs cover, or `None` if they share no resource.
 pub(super) fn narrower_by_name<'a>(first: &'a Acl, second: &'a Acl) -> Option<&'a Acl> {
     if contains_names(first, second) { Some(second) } else { contains_names(second, first).then_some(first) }

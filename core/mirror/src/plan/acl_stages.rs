@@ -1,7 +1,7 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
-use super::acl_overlap::narrower_by_name;
+use super::acl_overlap::{may_share_requests, shares_user};
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use super::format_name_list;
@@ -87,10 +87,10 @@ impl SyncDraft<'_> {
         })
     }
 
-    /// Whether an operator has deleted a copied grant of `principal` on `topic`.
-    fn has_revoked_grant(&self, principal: &str, topic: &str) -> bool {
+    /// Whether an operator has deleted a copied grant on `topic` of a user to whom `grant` applies.
+    fn has_revoked_grant(&self, grant: &Acl, topic: &str) -> bool {
         self.revoked_grants().any(|acl| {
-            acl.resource_type == ResourceType::Topic && acl.principal == principal && acl.covers_name(topic)
+            acl.resource_type == ResourceType::Topic && shares_user(acl, grant) && acl.covers_name(topic)
         })
     }
 
@@ -100,11 +100,7 @@ impl SyncDraft<'_> {
         if grant.resource_type == ResourceType::Topic || topics.owner(grant) != AclOwner::Shared {
             return None;
         }
-        let revoked = self.revoked_grants().find(|revoked| {
-            revoked.principal == grant.principal
-                && grant.includes(revoked)
-                && narrower_by_name(grant, revoked).is_some()
-        })?;
+        let revoked = self.revoked_grants().find(|revoked| may_share_requests(grant, revoked))?;
         let sentence = format!(
             "This ACL is not copied, because it would restore access that was revoked here ({revoked}): {grant}. \
              `highwater acl allow` sets it here."
@@ -113,7 +109,7 @@ impl SyncDraft<'_> {
     }
 
     /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
-    /// `--no-acls` or with a deleted mirror, or in which an operator has revoked the principal's access.
+    /// `--no-acls` or with a deleted or forgotten mirror, or in which an operator has revoked the principal's access.
     fn opening_grant_finding(
         &self,
         grant: &Acl,
@@ -123,11 +119,14 @@ impl SyncDraft<'_> {
     ) -> Option<MirrorFinding> {
         let mut opened = topics.covered_by(grant, TopicOrigin::Promoted);
         opened.retain(|name| {
-            let is_protected =
-                topics.is_of_earlier_stage(name) || self.has_revoked_grant(&grant.principal, name);
+            let is_protected = topics.is_of_earlier_stage(name) || self.has_revoked_grant(grant, name);
             let is_migrated = is_protected && self.image().topic(name).is_some();
             self.has_moved_without_acls(name) || (is_migrated && access.would_open(grant, name, source_acls))
         });
+        let forgotten = topics
+            .forgotten_promotions()
+            .filter(|name| grant.resource_type == ResourceType::Topic && grant.covers_name(name));
+        opened.extend(forgotten.filter(|name| access.would_open(grant, name, source_acls)));
         if opened.is_empty() || topics.is_declared_standby() {
             return None;
         }

@@ -84,28 +84,46 @@ fn a_revoked_grant_for_both_stages_needs_a_decision() {
 
 #[test]
 fn a_grant_revoked_here_stays_revoked_when_the_source_replaces_it() {
-    let on_group = Acl { resource_type: ResourceType::Group, ..grant("readers") };
-    for revoked in [grant("*"), on_group] {
-        for operation in [Operation::Read, Operation::All] {
+    let on_topics = Acl { principal: "User:eve".to_owned(), ..grant("*") };
+    let on_groups = Acl { resource_type: ResourceType::Group, ..on_topics.clone() };
+    for revoked in [on_topics, on_groups] {
+        let for_everyone = Acl { principal: "User:*".to_owned(), ..revoked.clone() };
+        for replacement in
+            [revoked.clone(), Acl { operation: Operation::All, ..revoked.clone() }, for_everyone]
+        {
             let mut fixture = with_authorizer(completed_stage(std::slice::from_ref(&revoked)));
             commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(revoked.clone(), false))]);
             check_later_stage(&mut fixture, &[], &[]);
-            check_later_stage(&mut fixture, &[Acl { operation, ..revoked.clone() }], &[]);
+            check_later_stage(&mut fixture, &[replacement], &[]);
         }
     }
 }
 
 #[test]
 fn a_grant_from_another_source_needs_a_decision_if_it_opens_a_copy() {
-    let mut fixture = with_authorizer(first_stage(&[]));
-    let entry = SourceRecord::Rule("staging".to_owned(), CopiedRule::Acl(grant("*")), true);
-    let records = vec![
-        Record::Security(SecurityRecord::Acl(grant("*"), true)),
-        Record::Mirror(MirrorRecord::Source(Box::new(entry))),
-    ];
-    commit_records(&mut fixture, records);
-    let findings = check_later_stage(&mut fixture, &[], &[grant("*")]);
-    assert!(findings.contains("another source cluster") && findings.contains("--accept acls"), "{findings}");
+    let on_cluster =
+        Acl { resource_type: ResourceType::Cluster, operation: Operation::All, ..grant("kafka-cluster") };
+    for acl in [grant("*"), on_cluster] {
+        let mut fixture = with_authorizer(first_stage(&[]));
+        let entry = SourceRecord::Rule("staging".to_owned(), CopiedRule::Acl(acl.clone()), true);
+        let records = vec![
+            Record::Security(SecurityRecord::Acl(acl.clone(), true)),
+            Record::Mirror(MirrorRecord::Source(Box::new(entry))),
+        ];
+        commit_records(&mut fixture, records);
+        let findings = check_later_stage(&mut fixture, &[], &[acl]);
+        assert!(
+            findings.contains("another source cluster") && findings.contains("--accept acls"),
+            "{findings}"
+        );
+    }
+}
+
+#[test]
+fn a_wildcard_grant_does_not_open_a_promoted_topic_without_a_history() {
+    let mut fixture = with_authorizer(completed_stage(&[]));
+    forget(&mut fixture);
+    assert!(check_later_stage(&mut fixture, &[grant("*")], &[]).contains("--accept acls"));
 }
 
 #[test]
