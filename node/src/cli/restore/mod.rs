@@ -187,7 +187,12 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
             let mut notes = omissions::notes_on_dry_run(&dry_run.plan);
             notes.extend(omissions::note_on_tiering(command.params, &dry_run.selection, &dry_run.plan));
             notes.extend(omissions::note_on_lifted_retention(&dry_run.plan));
-            notes.extend(omissions::note_on_ends(command.params, &dry_run.selection, &dry_run.plan));
+            notes.extend(omissions::note_on_ends(
+                command.params,
+                &dry_run.selection,
+                &dry_run.plan,
+                Outcome::Rehearsed,
+            ));
             let report = Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, notes);
             output.print(&report, Report::text)?;
             dry_run.verdict.map_err(errors::describe)
@@ -227,7 +232,7 @@ async fn finish(
             notes.extend(omissions::note_on_expiring_records(&selection, &plan));
             notes.extend(omissions::note_on_tiering(&args.params(), &selection, &plan));
             notes.extend(omissions::note_on_lifted_retention(&plan));
-            notes.extend(omissions::note_on_ends(&args.params(), &selection, &plan));
+            notes.extend(omissions::note_on_ends(&args.params(), &selection, &plan, Outcome::Restored));
             notes.extend(match copied_to {
                 Some(url) => Some(note_on_copy(source, &url)),
                 None => {

@@ -1,5 +1,6 @@
 //! Reports the records, subjects and ACLs that an operator may expect of a restore, and how to get them.
 
+use super::report::Outcome;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::REMOTE_STORAGE;
 use highwater_core::coordinator::schemas::HELPER_SUBJECT_PREFIX;
@@ -289,6 +290,7 @@ pub(super) fn note_on_ends(
     params: &RestoreParams,
     selection: &Selection,
     plan: &RestorePlan,
+    outcome: Outcome,
 ) -> Option<String> {
     let name = &plan.restoration.protection.topic.as_ref()?.name;
     if !plan.uncopied.is_empty() {
@@ -323,7 +325,10 @@ pub(super) fn note_on_ends(
     });
     let later = if params.at.is_some() && !selection.is_newest {
         "A later backup may have further records"
-    } else if selection.presence == TopicPresence::Unknown && !params.is_read_only {
+    } else if outcome == Outcome::Rehearsed
+        && selection.presence == TopicPresence::Unknown
+        && !params.is_read_only
+    {
         "If the topic still exists, a restore first uploads its later records. Otherwise they do not come back"
     } else {
         "Later records, if there were any, had not been uploaded and do not come back"

@@ -516,3 +516,22 @@ fn a_copy_without_writes_keeps_its_time_and_is_replaced_without_a_warning() {
     let report = fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --at {time}"));
     assert!(!report.contains("last topic of this name"), "{report}");
 }
+
+#[test]
+fn a_missing_manifest_is_not_the_end_of_the_store() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let earlier = fixture.objects();
+    fixture.run_ok(&bootstrap, PRODUCE);
+    let preview = format!("restore URL --topic orders --dry-run {}", at_now());
+    fixture.run_ok(&bootstrap, "backup now");
+    broker.kill();
+    for path in fixture.objects() {
+        if !earlier.contains(&path) && path.extension().is_some_and(|extension| extension == "list") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    fixture.assert_fails("", &preview, "offsets 10 to 19");
+}

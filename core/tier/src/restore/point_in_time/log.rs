@@ -113,7 +113,10 @@ impl<'a> LogExtension<'a> {
             next_commits: SortedMap::new(),
         };
         let later = log.reader.later_manifests(&saved, leader_epoch, &point.generations).await?;
-        let Some(&newest) = later.last() else { return Ok(log) };
+        let Some(&newest) = later.last() else {
+            log.check_end_of_store().await?;
+            return Ok(log);
+        };
         let is_rebuilt = !log.read_backup().await?;
         if is_rebuilt {
             // A later repair may have uploaded the backup's records again.
@@ -131,15 +134,34 @@ impl<'a> LogExtension<'a> {
             remaining = &remaining[gap.position..];
             log.skip(gap);
         }
-        if log.cut.reason == CutReason::EndOfStore && !log.reader.damage.is_empty() {
-            log.cut.reason = CutReason::DamagedObject;
-        }
+        log.check_end_of_store().await?;
         Box::pin(log.inspect_later_chunks(newest)).await?;
         if is_rebuilt && !log.covers_backup() {
             // The plan reports the damage of the backup's own manifest.
             log.chunks.clear();
         }
         Ok(log)
+    }
+
+    /// Changes the reason for the cut if the log ends because objects are unreadable. A listing cannot show that a
+    /// manifest is missing, but the next backup names the one that has further records.
+    async fn check_end_of_store(&mut self) -> Result<(), StoreError> {
+        if self.cut.reason != CutReason::EndOfStore {
+            return Ok(());
+        }
+        let end = self.snapshot.end;
+        let further = self.next_pointer().filter(|next| next.end > end.max(next.start));
+        if let Some((id, next_end)) = further.and_then(|next| Some((next.manifest?, next.end))) {
+            let name = ObjectName::manifest(self.reader.partition, id);
+            self.reader.unreferenced_manifest(id, end).await?;
+            for damage in self.reader.damage.iter_mut().filter(|damage| damage.object == name) {
+                damage.offsets = end..next_end;
+            }
+        }
+        if !self.reader.damage.is_empty() {
+            self.cut.reason = CutReason::DamagedObject;
+        }
+        Ok(())
     }
 
     /// Adds the records of `manifests` up to the cut, or up to the gap that it returns.
