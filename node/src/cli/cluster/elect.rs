@@ -251,6 +251,7 @@ async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<
     }
     let names = Vec::from_iter(partitions.iter().map(|p| PartitionName::new(&p.topic, p.index)));
     advice.extend(describe_saved_records(client, &names).await);
+    advice.extend(super::strays::advise_on_former_replicas(client, &partitions).await);
     if mode.is_dry_run() {
         add_eligible_replicas(client, &mut partitions).await?;
         let mut partitions: Vec<_> =

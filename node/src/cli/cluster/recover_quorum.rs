@@ -323,7 +323,8 @@ fn human(recovery: &Recovery) -> String {
             out,
             "Only then start or restart the former voters ({}), with empty or with their old disks, and with \
              --initial-controllers naming node {node}. Old ones that cannot reach node {node} would continue as a \
-             second cluster. Each gets its vote back when it has caught up. Until then, or until healing replaces \
+             second cluster. A node that has followed wiped or rolled-back controllers exits, and needs an empty \
+             directory; keep its old one. Each gets its vote back when it has caught up. Until then, or until healing replaces \
              it, no other node gets that vote. For one that is gone for good, run \
              `highwater cluster remove-voter NODE`.",
             ids(&recovery.other_voters)

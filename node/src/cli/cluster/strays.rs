@@ -2,7 +2,7 @@
 //! metadata do not explain them. [`highwater_core::metadata::strays`] describes the steps of an adoption.
 
 use super::each::each_broker;
-use super::state::{self, POLL_INTERVAL};
+use super::state::{self, POLL_INTERVAL, Partition};
 use clap::{Args, ValueEnum};
 use highwater_client::ClientError;
 use highwater_command_support::Output;
@@ -124,7 +124,10 @@ pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
     if !output.is_json() && !report.logs.is_empty() {
         match (args.action, args.execute.is_set()) {
             (StrayAction::List, _) => {
-                note("`highwater cluster strays adopt` or `delete` resolves these logs");
+                note(
+                    "`highwater cluster strays adopt` or `delete` resolves these logs. If a log's partition still \
+                     exists, save its records with `highwater log dump --records DIRECTORY` instead of adopting it",
+                );
             }
             (_, false) => note("nothing was changed yet: add --execute"),
             (StrayAction::Adopt, true) => {
@@ -306,6 +309,34 @@ impl StraysArgs {
         }
         Ok(affected)
     }
+}
+
+/// Returns advice on each stray log with records that running brokers have of these `partitions`. An election compares
+/// only the current replicas.
+pub(super) async fn advise_on_former_replicas(client: &Client, partitions: &[Partition]) -> Vec<String> {
+    if partitions.is_empty() {
+        return Vec::new();
+    }
+    // The advice must not prevent an election, for example in a cluster of an older release.
+    let Ok(listings) = each_broker(client, |broker| send_to(client, broker, &ListStrays)).await else {
+        return Vec::new();
+    };
+    let names = SortedSet::from_iter(partitions.iter().map(|it| (it.topic.as_str(), it.index)));
+    let mut advice = Vec::new();
+    for (broker, listing) in &listings.by_broker {
+        for log in listing.logs.iter().filter(|log| log.last_epoch != LeaderEpoch::NONE) {
+            let index = log.id.partition.partition.0;
+            if let Some(topic) = log.topic.as_deref().filter(|topic| names.contains(&(*topic, index))) {
+                advice.push(format!(
+                    "node {broker} has a stray log of {topic}-{index} that ends at offset {}, and the election ignores it. \
+                     To use it, assign the partition to node {broker} before you elect: see \"Use the log of a former \
+                     replica\" in docs/lost-metadata.md",
+                    log.end
+                ));
+            }
+        }
+    }
+    advice
 }
 
 fn is_transaction_log(topic: &StrayTopic) -> bool {
