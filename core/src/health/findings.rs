@@ -24,13 +24,15 @@ pub enum FindingKind {
     RolledBack,
     /// Some of the node's logs could not be opened, or have failed since.
     OfflineLogs,
+    /// The node was started with a higher `min.insync.replicas` than other brokers, which applies to all of them.
+    MinIsrDiffers,
     /// A command cannot reach the node at its advertised client address.
     ClientAddressUnreachable,
 }
 
 impl FindingKind {
     /// The kinds that nodes detect. They cannot test a client address, which may belong to another network.
-    pub const DETECTED_BY_NODES: [Self; 9] = [
+    pub const DETECTED_BY_NODES: [Self; 10] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
@@ -40,6 +42,7 @@ impl FindingKind {
         Self::UnverifiedIssuer,
         Self::RolledBack,
         Self::OfflineLogs,
+        Self::MinIsrDiffers,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -54,6 +57,7 @@ impl FindingKind {
             Self::UnverifiedIssuer => "unverified_issuer",
             Self::RolledBack => "rolled_back",
             Self::OfflineLogs => "offline_logs",
+            Self::MinIsrDiffers => "min_isr_differs",
             Self::ClientAddressUnreachable => "client_address_unreachable",
         }
     }

@@ -15,6 +15,7 @@ use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, FeatureRange};
 use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
 use crate::config::{ConfigLayers, ConfigMap, TOPIC, parse_long};
+use crate::health::{FindingKind, NodeFinding};
 use crate::ids::{BrokerId, TopicId};
 use crate::planted;
 use std::borrow::Cow;
@@ -158,6 +159,32 @@ impl MetadataImage {
             .filter(|setting| !cluster_defaults.contains_key(setting.name))
             .filter_map(to_override)
             .collect()
+    }
+
+    /// Reports each broker whose static `min.insync.replicas` raises that of other brokers. Such a broker can stop
+    /// writes even while it is down and has no replicas.
+    pub fn min_isr_findings(&self) -> Vec<NodeFinding> {
+        let setting = AGREED_SETTINGS.iter().find(|setting| setting.name == MIN_INSYNC_REPLICAS);
+        let setting = setting.expect("the brokers agree on this setting");
+        let announced =
+            || self.brokers().filter_map(|(id, broker)| Some((id, broker.announced_value(setting)?)));
+        let Some(agreed) = self.agreed.get(setting.name) else { return Vec::new() };
+        let is_overridden = self.config(&ConfigResource::BrokerDefault).contains_key(setting.name);
+        if is_overridden || announced().all(|(_, value)| value == agreed) {
+            return Vec::new();
+        }
+        let finding = |(id, _): (BrokerId, &str)| {
+            let problem = format!(
+                "it was started with min.insync.replicas={agreed}, which replaces the lower value of other brokers, \
+                 even while it is down"
+            );
+            let remedy = format!(
+                "Start all brokers with the same value, or override it with `highwater config set \
+                 min.insync.replicas=N`. If the node is gone for good, run `highwater cluster decommission {id}`."
+            );
+            NodeFinding::new(id, FindingKind::MinIsrDiffers, problem, remedy)
+        };
+        announced().filter(|(_, value)| value == agreed).map(finding).collect()
     }
 
     /// Whether the cluster-wide value of `setting` can apply to a node with this static configuration. `false`

@@ -22,7 +22,7 @@ mod supervisor;
 
 pub use change::{ProposedVoterChange, VoterChangeReason, VoterObstacle};
 pub use membership::{ControllerRegistration, Membership, VoteChoice, VoterTransition};
-pub use operations::{AlterMembership, IsVoteMoving, MembershipAction};
+pub use operations::{AlterMembership, Departures, DescribeDepartures, IsVoteMoving, MembershipAction};
 pub use plan::VOTERS_MIN;
 pub use reachability::reachability_error;
 pub use supervisor::{DISCOVERY_TIME, VoterSettings};

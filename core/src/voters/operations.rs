@@ -100,3 +100,28 @@ impl ControlOperation for IsVoteMoving {
         true
     }
 }
+
+/// Queries which nodes are leaving service, and which voters could not hand their votes over.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DescribeDepartures;
+
+/// The output of [`DescribeDepartures`]. It includes the nodes that are down.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departures {
+    /// The nodes that are drained for maintenance.
+    pub drained: Vec<BrokerId>,
+    /// The nodes whose decommissioning has begun.
+    pub decommissioning: Vec<BrokerId>,
+    /// The voters whose vote no other node can take now.
+    pub voters_without_successor: Vec<BrokerId>,
+}
+
+impl ControlOperation for DescribeDepartures {
+    const NAME: &'static str = "describe-departures";
+    const TARGET: ControlTarget = ControlTarget::ActiveController;
+    type Output = Departures;
+
+    fn is_read_only(&self) -> bool {
+        true
+    }
+}

@@ -3,6 +3,7 @@
 
 use super::change::{ProposedVoterChange, VoterChangeReason, VoterObstacle};
 use super::membership::VoteChoice;
+use super::operations::Departures;
 use super::reachability::reachability_error;
 use crate::ids::BrokerId;
 use crate::metadata::{MetadataImage, drained_brokers};
@@ -70,6 +71,16 @@ impl<'a> VoterPlanner<'a> {
             self.members.contains(&id) && self.image.is_decommissioning(id) && !self.is_pinned(id);
         (is_leaving && !has_surplus)
             .then(|| change(VoterChangeReason::Decommission, Some(id), self.successor(id)))
+    }
+
+    pub(super) fn departures(&self) -> Departures {
+        let has_no_successor =
+            |id: &BrokerId| !self.image.supports_redundancy() || self.successor(*id).is_err();
+        Departures {
+            drained: self.drained.iter().copied().filter(|id| !self.image.is_decommissioning(*id)).collect(),
+            decommissioning: self.image.membership().decommissioning.iter().copied().collect(),
+            voters_without_successor: self.members.iter().copied().filter(has_no_successor).collect(),
+        }
     }
 
     /// Returns the changes that healing wants, most urgent first. `is_overdue` selects the nodes that have been

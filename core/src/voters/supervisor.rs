@@ -12,7 +12,7 @@
 
 use super::change::{ProposedVoterChange, VoterChangeReason};
 use super::membership::{ControllerRegistration, VoteChoice, VoterTransition};
-use super::operations::{AlterMembership, MembershipAction};
+use super::operations::{AlterMembership, Departures, MembershipAction};
 use super::plan::VoterPlanner;
 use super::restore;
 use crate::config::ConfigMap;
@@ -248,6 +248,11 @@ impl VoterSupervisor {
             }));
         }
         changes.into_iter().min_by_key(|change| change.obstacle.is_some())
+    }
+
+    /// Handles [`DescribeDepartures`](super::DescribeDepartures).
+    pub(crate) fn departures(&self, quorum: &Quorum, image: &MetadataImage, now: Instant) -> Departures {
+        VoterPlanner::new(quorum, image, &self.unreachable, now).departures()
     }
 
     /// Handles [`IsVoteMoving`](super::IsVoteMoving).

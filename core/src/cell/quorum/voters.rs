@@ -6,8 +6,8 @@ use crate::machine::Machine;
 use crate::quorum::{QuorumEffect, QuorumInput, QuorumMessage, ReplicaKey, VoterChangeError};
 use crate::time::{Instant, Now};
 use crate::voters::{
-    AlterMembership, ControllerRegistration, INTERNAL_TOKEN, MembershipAction, ProposedVoterChange,
-    VoteChoice, VoterSettings, VoterStep,
+    AlterMembership, ControllerRegistration, Departures, INTERNAL_TOKEN, MembershipAction,
+    ProposedVoterChange, VoteChoice, VoterSettings, VoterStep,
 };
 use std::time::Duration;
 
@@ -42,6 +42,12 @@ impl<T, V> QuorumCell<T, V> {
     pub fn is_vote_moving(&self, id: BrokerId, now: Instant) -> Option<bool> {
         let image = self.controller.latest();
         self.quorum.is_active().then(|| self.supervisor.is_vote_moving(&self.quorum, image, id, now))
+    }
+
+    /// Returns the nodes that are leaving service, if this node is the active controller.
+    pub fn departures(&self, now: Instant) -> Option<Departures> {
+        let image = self.controller.latest();
+        self.quorum.is_active().then(|| self.supervisor.departures(&self.quorum, image, now))
     }
 
     /// Passes `input` to the quorum, after any voter decision that it triggers.

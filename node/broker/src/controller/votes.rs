@@ -8,7 +8,7 @@ use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{CommittedMetadata, Endpoint, Record};
 use highwater_core::quorum::{FetchReply, QuorumMessage, ReplicaKey, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
-use highwater_core::voters::{ControllerRegistration, ProposedVoterChange, VoterSettings};
+use highwater_core::voters::{ControllerRegistration, Departures, ProposedVoterChange, VoterSettings};
 
 impl StartingController {
     /// Passes the node's settings to the voter decisions. `dedicated_endpoint` is the node's peer address if it
@@ -39,6 +39,11 @@ impl ControllerCell {
     pub(crate) fn is_vote_moving(&self, id: BrokerId) -> Option<bool> {
         let state = self.cell.lock().ok()?;
         state.cell.is_vote_moving(id, self.shell.control_clock().mono())
+    }
+
+    /// Returns the nodes that are leaving service, if this node is the active controller.
+    pub(crate) fn departures(&self) -> Option<Departures> {
+        self.cell.lock().ok()?.cell.departures(self.shell.control_clock().mono())
     }
 
     /// Requests the addresses that node `from` knows, if its `message` names a leader that this node does not know

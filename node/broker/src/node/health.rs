@@ -39,6 +39,9 @@ impl Node {
         findings.extend(self.truncated_records_finding());
         findings.extend(self.unsaved_records_finding());
         findings.extend(self.security().findings());
+        if self.controller().is_active() {
+            findings.extend(self.image().min_isr_findings());
+        }
         findings
     }
 

@@ -13,13 +13,14 @@ use highwater_command_support::alter;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::health::{FindingKind, NodeFinding, REDUNDANT_RACKS_MIN};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
-use highwater_core::voters::{IsVoteMoving, MembershipAction, VOTERS_MIN};
+use highwater_core::voters::{DescribeDepartures, IsVoteMoving, MembershipAction, VOTERS_MIN};
 use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
-use highwater_operations::change::{ChangeMode, after_applying};
+use highwater_operations::change::{ChangeMode, after_applying, with_note};
 use highwater_operations::client::Client;
 use highwater_operations::offsets::PartitionName;
 use highwater_operations::permissions;
@@ -231,7 +232,14 @@ async fn plan_evacuation(
     let all = &placement.partitions;
     let evacuated: Vec<_> =
         all.iter().filter(|partition| assigned.contains(&partition.name())).cloned().collect();
-    let moves = spread::evacuate(all, &evacuated, &brokers, &drained).map_err(reassign::too_few)?;
+    let moves = spread::evacuate(all, &evacuated, &brokers, &drained).map_err(|few| {
+        let affected = evacuated.iter().filter(|partition| partition.replicas.len() >= few.replicas);
+        let topics = Vec::from_iter(SortedSet::from_iter(affected.map(|partition| &partition.topic)));
+        with_note(
+            reassign::too_few(few),
+            &format!("topics with that many replicas: {}", format_name_list(&topics)),
+        )
+    })?;
     Ok(placement.with_ongoing(moves, &evacuated))
 }
 
@@ -268,7 +276,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     };
     permissions::check_alter_cluster(client).await?;
     let quorum = describe_quorum(client).await?;
-    warn_about_vote(quorum.as_ref(), node);
+    warn_about_vote(client, quorum.as_ref(), node).await?;
     if dry_run {
         check_configurable(client, node).await?;
         return Ok(done);
@@ -334,7 +342,7 @@ async fn decommission_controller(
     let had_vote = has_vote(quorum.as_ref(), node);
     if had_vote {
         warn_about_loss(client, node).await;
-        warn_about_vote(quorum.as_ref(), node);
+        warn_about_vote(client, quorum.as_ref(), node).await?;
     }
     let done = Decommissioned {
         node,
@@ -414,18 +422,26 @@ async fn warn_about_loss(client: &Client, node: i32) {
     }
 }
 
-/// Warns if the quorum needs a successor for the vote of `node`. Only the controller knows which nodes may vote.
-fn warn_about_vote(quorum: Option<&Quorum>, node: i32) {
-    let Some(quorum) = quorum.filter(|quorum| voter_ids(quorum).contains(&node)) else { return };
+/// Warns if no other node can take the vote of `node`, and the quorum needs that vote.
+async fn warn_about_vote(client: &Client, quorum: Option<&Quorum>, node: i32) -> Result<(), CliError> {
+    let Some(quorum) = quorum.filter(|quorum| voter_ids(quorum).contains(&node)) else { return Ok(()) };
+    let departures = voters::send_operation(client, &DescribeDepartures).await;
+    let departures =
+        departures.map_err(|error| CliError::call("the voters' successors are unknown", &error))?;
+    // The controller of an older release hands no vote over.
+    if departures.is_some_and(|it| !it.voters_without_successor.contains(&BrokerId(node))) {
+        return Ok(());
+    }
     let absent = quorum.voters_blocking_removal(node);
     let consequence = if !absent.is_empty() {
-        format!("it keeps its vote until these voters return: {}", super::partitions::ids(&absent))
+        format!("it keeps the vote until these voters return: {}", super::partitions::ids(&absent))
     } else if voter_ids(quorum).len() <= VOTERS_MIN {
         "fewer than three voters remain, and the quorum stops if any of them fails".to_owned()
     } else {
-        return;
+        return Ok(());
     };
-    note(format!("node {node} is a voter: unless another running node can take its vote, {consequence}"));
+    note(format!("no other node can take the vote of node {node}, so {consequence}"));
+    Ok(())
 }
 
 /// Returns a warning if the removal of `node` removes its rack, and leaves too few racks to survive the loss of one.

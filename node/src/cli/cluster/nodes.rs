@@ -2,15 +2,23 @@
 
 use super::quorum::{self, Role};
 use super::state::{self, Partition};
+use super::voters;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{align_right, table, text};
 use highwater_core::health::FindingKind;
+use highwater_core::ids::BrokerId;
+use highwater_core::voters::{Departures, DescribeDepartures};
+use highwater_operations::client::Client;
 use highwater_operations::health::{HealthReport, HealthSummary};
 use highwater_operations::words::plain;
 use highwater_operations::{CliError, tiers};
 use serde::Serialize;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const DEPARTURES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Flags of `highwater cluster nodes`.
 #[derive(Debug, Args)]
@@ -36,6 +44,10 @@ struct Nodes {
     dedicated_controllers: Option<Vec<DedicatedController>>,
     /// A sentence for each voter that the quorum cannot count on now.
     missing_votes: Vec<String>,
+    /// The nodes that are drained for maintenance, including stopped ones; `null` if unknown.
+    drained: Option<Vec<BrokerId>>,
+    /// The nodes whose decommissioning has begun; `null` if unknown.
+    decommissioning: Option<Vec<BrokerId>>,
     #[serde(flatten)]
     health: HealthSummary,
 }
@@ -90,6 +102,11 @@ fn dedicated_controllers(quorum: &quorum::Quorum, brokers: &[Node]) -> Vec<Dedic
     voters.filter(|voter| brokers.iter().all(|broker| broker.id != voter.id)).map(describe).collect()
 }
 
+/// Returns `None` if the controller does not respond in time, or runs an older release.
+async fn query_departures(client: &Client) -> Option<Departures> {
+    timeout(DEPARTURES_TIMEOUT, voters::send_operation(client, &DescribeDepartures)).await.ok()?.ok()?
+}
+
 /// Shows the nodes.
 pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
     let nodes = args.connect.run(|client| async move {
@@ -112,6 +129,10 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         let quorum = match stale {
             None => quorum::query_with_timeout(&client).await.ok(),
             Some(_) => None,
+        };
+        let departures = match quorum {
+            Some(_) => query_departures(&client).await,
+            None => None,
         };
         let node = |broker: &highwater_protocol::messages::DescribeClusterBroker| {
             let id = broker.broker_id;
@@ -156,6 +177,8 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
             nodes,
             dedicated_controllers,
             missing_votes,
+            drained: departures.as_ref().map(|it| it.drained.clone()),
+            decommissioning: departures.map(|it| it.decommissioning),
             health,
         })
     })?;
@@ -201,6 +224,14 @@ fn human(nodes: &Nodes) -> String {
         if let Some(fault) = &node.store_trouble {
             out.push_str(&format!("node {}: {}\n", node.id, plain(fault)));
         }
+    }
+    for id in nodes.drained.iter().flatten() {
+        out.push_str(&format!("node {id} is drained, so healing does not replace it; `highwater cluster undrain {id}` ends that\n"));
+    }
+    for id in nodes.decommissioning.iter().flatten() {
+        out.push_str(&format!(
+            "node {id} is being decommissioned; `highwater cluster decommission {id}` continues that\n"
+        ));
     }
     for missing in &nodes.missing_votes {
         out.push_str(&format!("{missing}\n"));

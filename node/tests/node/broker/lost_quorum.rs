@@ -298,6 +298,22 @@ fn every_node_fails_the_sync_probe_while_a_voter_is_down() {
 }
 
 #[test]
+fn the_list_of_nodes_shows_how_stopped_nodes_affect_the_cluster() {
+    let cluster = ThreeVoters::new();
+    let mut nodes = [cluster.serve(1), cluster.serve(2), cluster.serve(3).set("min.insync.replicas=3")]
+        .map(|it| it.spawn());
+    nodes.iter_mut().for_each(Broker::wait_ready);
+    let [one, _two, three] = nodes;
+    run_ok(&one, &["cluster", "drain", "3"]);
+    three.kill();
+    wait_for_output(&one, &["cluster", "nodes"], |output| {
+        output.contains("fenced")
+            && output.contains("node 3 is drained")
+            && output.contains("node 3: it was started with min.insync.replicas=3")
+    });
+}
+
+#[test]
 fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_directory() {
     let cluster = ThreeVoters::new();
     let nodes = cluster.start([1, 2, 3]);

@@ -53,6 +53,7 @@ const OPERATIONS: &[OperationEntry] = &[
     OperationEntry::of::<highwater_core::metadata::PreviewElections>(),
     OperationEntry::of::<highwater_core::voters::AlterMembership>(),
     OperationEntry::of::<highwater_core::voters::IsVoteMoving>(),
+    OperationEntry::of::<highwater_core::voters::DescribeDepartures>(),
     OperationEntry::of::<ListStrays>(),
     OperationEntry::of::<DeleteStrays>(),
     OperationEntry::of::<PrepareAdoption>(),
