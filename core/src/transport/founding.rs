@@ -54,6 +54,12 @@ impl ClusterCall {
         })
     }
 
+    /// Whether the receiver may still found a cluster together with other initial voters. The caller may be a new node
+    /// that waits for them, unless it knows other voters.
+    pub fn allows_joint_founding(&self, assigned_id: Option<&str>) -> bool {
+        !self.has_other_voters || self.allows_founding(assigned_id)
+    }
+
     /// Whether the receiver may still found a cluster. `assigned_id` is the cluster id that an operator gave it.
     ///
     /// Another id states that the operator wants another cluster. A caller with the same id may be a new node that

@@ -362,7 +362,7 @@ impl SimMachine {
                 clients,
             ) {
                 Ok(broker) => {
-                    if founder.is_some() {
+                    if founder.is_some_and(|founder| founder.is_only_voter()) {
                         broker.node().yield_to_calling_cluster();
                     }
                     check_after_start(&world, broker.node(), &logs, &previous);

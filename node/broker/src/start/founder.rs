@@ -1,7 +1,7 @@
 //! Keeps a node that has lost its disk from founding a second cluster beside its own.
 //!
 //! Before such a node starts, its host calls [`Founder::listen`] and then [`Founder::join`]. If no cluster has
-//! called, the node founds one, and `Node::yield_to_calling_cluster` covers the calls that arrive later.
+//! called, the node founds one. For a sole voter, `Node::yield_to_calling_cluster` covers the calls that arrive later.
 
 use super::setup::{NodeSetup, StartError};
 use crate::controller::InitialController;
@@ -13,10 +13,11 @@ use highwater_core::transport::{ClusterCall, PeerAddress};
 use highwater_net_tcp::Listen;
 use highwater_net_tcp::peer::first_call;
 
-/// A node that has no metadata, and whose configuration makes it the only voter of a new cluster.
+/// A node that has no metadata, and whose configuration makes it a voter of a new cluster.
 #[derive(Debug)]
 pub struct Founder {
     node_id: BrokerId,
+    is_only_voter: bool,
     configured_cluster_id: Option<String>,
     /// The cluster id that `highwater format` has written to the data directory.
     formatted_cluster_id: Option<String>,
@@ -30,7 +31,8 @@ impl Founder {
             [only] => only.id == setup.node_id,
             _ => false,
         };
-        if !is_only_voter || !setup.roles.controller {
+        let is_initial_voter = setup.initial_controllers.iter().any(|voter| voter.id == setup.node_id);
+        if !(is_only_voter || is_initial_voter) || !setup.roles.controller {
             return None;
         }
         let owner = read_owner(disk, &setup.data_dir).ok()?;
@@ -46,18 +48,29 @@ impl Founder {
         }
         Some(Self {
             node_id: setup.node_id,
+            is_only_voter,
             configured_cluster_id: setup.cluster_id.clone(),
             formatted_cluster_id,
         })
+    }
+
+    /// Whether the node would found a cluster without any other node.
+    pub const fn is_only_voter(&self) -> bool {
+        self.is_only_voter
     }
 
     /// Waits less than a second for a call that shows that this node belongs to an existing cluster.
     pub async fn listen<L: Listen>(&self, listener: &mut L) -> Option<ClusterCall> {
         first_call(listener, |hello| {
             let call = ClusterCall::from_hello(hello, self.node_id)?;
-            // `format --standalone` draws a random id, so another id in the directory shows no intent.
-            let formatted = self.formatted_cluster_id.as_deref().filter(|id| *id == call.cluster_id);
-            let allows_founding = call.allows_founding(self.configured_cluster_id.as_deref().or(formatted));
+            let configured = self.configured_cluster_id.as_deref();
+            let formatted = self.formatted_cluster_id.as_deref();
+            let allows_founding = if self.is_only_voter {
+                // `format --standalone` draws a random id, so another id in the directory shows no intent.
+                call.allows_founding(configured.or(formatted.filter(|id| *id == call.cluster_id)))
+            } else {
+                call.allows_joint_founding(configured.or(formatted))
+            };
             (!allows_founding).then_some(call)
         })
         .await
@@ -68,6 +81,10 @@ impl Founder {
     /// # Errors
     /// The data directory was formatted for another cluster, or the caller's address is invalid.
     pub fn join(&self, call: &ClusterCall, setup: &mut NodeSetup) -> Result<(), StartError> {
+        // The first election needs the votes of all initial controllers, and the caller grants none to an empty log.
+        if setup.initial_controllers.iter().any(|voter| voter.id == call.caller) {
+            return Ok(());
+        }
         let PeerAddress { host, port } = call.address.clone();
         // The address comes from the network, and will be stored in `meta.properties`.
         let is_plain_host = host.chars().all(|c| c.is_ascii_graphic() && c != ',');
@@ -80,9 +97,9 @@ impl Founder {
         tracing::warn!(
             cluster_id = call.cluster_id,
             "this node has no metadata, but node {} at {} counts it as a member: joining that cluster instead of founding one. \
-             If this node was the only voter, no controller can be elected: stop it, and run `highwater cluster recover-quorum \
-             --data-dir DIR` on a stopped broker. If no broker has metadata either, empty this node's data directory, and run \
-             `highwater format` on it with --cluster-id={}. See docs/lost-metadata.md",
+             If all voters have lost their metadata, no controller can be elected: mount their disks, or stop them and run `highwater cluster recover-quorum \
+             --data-dir DIR` on a stopped broker. If no broker has metadata either, empty the voters' data directories, and run \
+             `highwater format` on them with --cluster-id={}. See docs/lost-metadata.md",
             call.caller,
             call.address,
             call.cluster_id

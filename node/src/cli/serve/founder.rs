@@ -12,6 +12,8 @@ pub(super) enum CallOutcome {
     NotApplicable,
     Joining,
     NotCalledYet,
+    /// No cluster has called. The node founds one with other voters, so it does not yield to a later call.
+    FoundingJointly,
 }
 
 /// Changes `setup` so that the node joins the cluster that calls it, if one does.
@@ -27,13 +29,20 @@ pub(super) async fn join_calling_cluster(
     let is_at_known_port = match &mut platform.move_door {
         None => true,
         // If this fails, the start tries again and reports the error.
-        Some(rebind) => setup.initial_controllers.first().is_some_and(|own| rebind(&own.address()).is_ok()),
+        Some(rebind) => {
+            let own = setup.initial_controllers.iter().find(|voter| voter.id == setup.node_id);
+            own.is_some_and(|own| rebind(&own.address()).is_ok())
+        }
     };
     if !is_at_known_port {
         return Ok(CallOutcome::NotApplicable);
     }
     let Some(call) = listener.listen_for_cluster(&founder, pending_max).await else {
-        return Ok(CallOutcome::NotCalledYet);
+        return Ok(if founder.is_only_voter() {
+            CallOutcome::NotCalledYet
+        } else {
+            CallOutcome::FoundingJointly
+        });
     };
     founder.join(&call, setup).map_err(|error| CliError::new(StartFailure(error)))?;
     Ok(CallOutcome::Joining)

@@ -153,6 +153,8 @@ fn a_lost_quorum_is_recovered_from_the_survivor() {
     three.kill();
     fs::remove_dir_all(cluster.dir(2)).expect("the path is writable");
     let mut two = cluster.serve(2).spawn();
+    // A node without metadata identifies itself only after it has listened for its cluster.
+    two.wait_for_log("the listener for nodes");
     let plan = recover(&cluster.dir(1), &[]).unwrap();
     assert!(plan.contains("What may be lost") && plan.contains("Nothing was changed"), "{plan}");
     assert!(plan.contains("--set highwater.election.wait.ms="), "{plan}");
@@ -457,9 +459,16 @@ fn wiped_voters_report_the_broker_that_has_the_lost_metadata() {
     let cluster = ThreeVoters::new();
     let voters = cluster.start([1, 2, 3]);
     let controller = format!("1@{}", cluster.peers[0]);
-    let _four = Serve::at(&cluster.dir(4))
-        .args(["--node-id", "4", "--peer-listen", "127.0.0.1:0", "--initial-controllers", &controller])
-        .start();
+    let serve_four = Serve::at(&cluster.dir(4)).args([
+        "--node-id",
+        "4",
+        "--peer-listen",
+        "127.0.0.1:0",
+        "--initial-controllers",
+        &controller,
+    ]);
+    // Voters found no cluster while a member of their old one is running.
+    serve_four.start().kill();
     // With another cluster id, the handshake could reject node 4 before the histories are compared.
     let cluster_id =
         format!("KAFKA_CLUSTER_ID={}", voters[0].ready_value("cluster_id").expect("a cluster id"));
@@ -468,7 +477,37 @@ fn wiped_voters_report_the_broker_that_has_the_lost_metadata() {
     let environment = ["env", "KAFKA_NUM_PARTITIONS=1", &cluster_id];
     let mut voters = [1, 2, 3].map(|id| cluster.serve(id).wrapped_in(&environment).spawn());
     voters.iter_mut().for_each(Broker::wait_ready);
+    let _four = serve_four.spawn();
     wait_for_output(&voters[0], &["cluster", "nodes", "--json"], |output| output.contains("history_refused"));
+}
+
+#[test]
+fn wiped_voters_found_no_cluster_beside_a_running_broker() {
+    let cluster = ThreeVoters::new();
+    let voters = cluster.start([1, 2, 3]);
+    let controller = format!("1@{}", cluster.peers[0]);
+    let four = Serve::at(&cluster.dir(4))
+        .args(["--node-id", "4", "--peer-listen", "127.0.0.1:0", "--initial-controllers", &controller])
+        .start();
+    run_ok(&four, &["topic", "create", "orders"]);
+    voters.into_iter().for_each(Broker::kill);
+    let unmounted = |id| cluster.root.path().join(format!("unmounted-{id}"));
+    (1..=3).for_each(|id| fs::rename(cluster.dir(id), unmounted(id)).unwrap());
+
+    let empty = [1, 2, 3].map(|id| cluster.serve(id).spawn());
+    empty.iter().for_each(|node| {
+        node.wait_for_log("instead of founding one");
+    });
+    // This query waits for a controller for longer than an election takes.
+    let outcome = super::quorum::try_run(&four, &["cluster", "quorum"]);
+    assert!(outcome.is_err() && empty.iter().all(|node| !node.log().contains("elected as")), "{outcome:?}");
+    empty.into_iter().for_each(Broker::kill);
+    for id in 1..=3 {
+        fs::remove_dir_all(cluster.dir(id)).unwrap();
+        fs::rename(unmounted(id), cluster.dir(id)).unwrap();
+    }
+    let [one, _two, _three] = cluster.start([1, 2, 3]);
+    assert!(run_ok(&one, &["topic", "list"]).contains("orders"));
 }
 
 #[test]
