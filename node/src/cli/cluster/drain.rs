@@ -488,12 +488,15 @@ async fn leads(client: &Client, node: i32) -> Result<usize, CliError> {
     Ok(visible + hidden::on_node(client, node).await?.leaders)
 }
 
-/// Waits until `node` leads no partition that has another in-sync replica. Returns `false` on timeout.
+/// Waits until `node` leads no partition that an in-sync replica on an undrained node could lead.
+/// Returns `false` on timeout.
 async fn hand_over(client: &Client, node: i32, time_limit: Duration) -> bool {
     let left = || async {
         let partitions = state::partitions(client).await?;
-        let movable =
-            partitions.iter().filter(|p| p.leader == Some(node) && p.isr.iter().any(|id| *id != node));
+        let drained =
+            state::drained(client, &Vec::from_iter(client.brokers().into_keys().map(|id| id.0))).await;
+        let can_take_over = |id: &i32| *id != node && !drained.contains(id);
+        let movable = partitions.iter().filter(|p| p.leader == Some(node) && p.isr.iter().any(can_take_over));
         let mut pending: Vec<_> =
             movable.map(|p| format!("node {node} still leads {}-{}", p.topic, p.index)).collect();
         if hidden::on_node(client, node).await?.leaders > 0 {
