@@ -312,6 +312,6 @@ pub(super) async fn run_idle(session: &mut OperatorSession) -> Checked {
         sleep(Duration::from_millis(500)).await;
         session.verify().await?;
     }
-    session.check_offsets("idle-own", IDLE_TOPIC, &[NO_OFFSET]).await?;
+    session.check_offsets("idle-own", IDLE_TOPIC, &[4]).await?;
     session.check_offsets("idle-copied", IDLE_TOPIC, &[3]).await
 }
