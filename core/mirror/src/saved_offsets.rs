@@ -363,6 +363,8 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
             groups.insert(key.group.as_str());
         }
     }
+    let earlier = pending_of_source(image, mirror).into_iter().filter(|(_, saved)| !saved.offsets.is_empty());
+    groups.extend(earlier.map(|(key, _)| key.group.as_str()));
     let mut notes = Vec::new();
     if !groups.is_empty() {
         notes.push(format!(

@@ -298,6 +298,24 @@ impl SyncDraft<'_> {
         }
     }
 
+    /// Plans to treat a grant that both clusters had like a copied one once an operator has deleted it, so that no
+    /// mirror copies it back.
+    pub(super) fn track_deleted_common_grants(&mut self) {
+        let entries = self.copied_rules.iter().chain(self.copied_by_siblings.iter());
+        let deleted = SortedSet::from_iter(entries.filter_map(|rule| {
+            let CopiedRule::ReleasedAcl(acl) = rule else { return None };
+            let is_deleted =
+                acl.permission == Permission::Allow && !self.image().security().acls.contains(acl);
+            is_deleted.then(|| CopiedRule::Acl(acl.clone()))
+        }));
+        for rule in deleted {
+            let can_record = !self.is_full() && !self.mirror.is_paused;
+            if self.copied_rules.insert(rule.clone()) && can_record {
+                self.records.push(self.rule_record(rule, true));
+            }
+        }
+    }
+
     /// Whether `report_leftover_grants` reports `acl` if the source lacks it.
     pub(super) fn is_undecided_release(&self, acl: &Acl, topics: &TargetTopics) -> bool {
         self.copied_rules.contains(&CopiedRule::ReleasedAcl(acl.clone())) && self.needs_decision(acl, topics)

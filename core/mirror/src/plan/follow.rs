@@ -82,6 +82,7 @@ pub fn follow(
     if topics.has_repeated_copy() && draft.copied_rules.insert(CopiedRule::RepeatedCopy) {
         draft.records.push(draft.rule_record(CopiedRule::RepeatedCopy, true));
     }
+    draft.track_deleted_common_grants();
     // ACLs are created before the topics that they protect, and their plan depends on the topics that existed
     // before this batch.
     if let Some(acls) = &catalog.acls {

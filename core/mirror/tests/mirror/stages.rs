@@ -100,6 +100,18 @@ fn a_grant_revoked_here_stays_revoked_when_the_source_replaces_it() {
 }
 
 #[test]
+fn a_grant_that_both_clusters_had_stays_revoked() {
+    let acls = [Acl { resource_type: ResourceType::Group, ..grant("readers") }];
+    let mut fixture = first_stage(&[]);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(acls[0].clone(), true))]);
+    check_later_stage(&mut fixture, &acls, &acls);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(acls[0].clone(), false))]);
+    assert!(check_later_stage(&mut fixture, &acls, &[]).contains("was deleted here"));
+    replace_mirror(&mut fixture, &mirror());
+    check_later_stage(&mut fixture, &acls, &[]);
+}
+
+#[test]
 fn a_grant_from_another_source_needs_a_decision_if_it_opens_a_copy() {
     let on_cluster =
         Acl { resource_type: ResourceType::Cluster, operation: Operation::All, ..grant("kafka-cluster") };

@@ -49,7 +49,8 @@ pub(in crate::cli) struct DeleteArgs {
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
     /// Delete the mirror even if groups still consume at the source, writable topics have uncopied records there, the
-    /// source cannot be read after a promotion, or --delete-topics would delete records that the source no longer has
+    /// source cannot be read after a promotion, or --delete-topics would delete topics that consumers are reading or records
+    /// that the source no longer has
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -111,6 +112,9 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             }
             if !args.force {
                 check_losses(args, status, &impact)?;
+            }
+            if args.execute && !args.force {
+                super::topic_deletion::check_no_consumers(&client, &deleted_topics).await?;
             }
             if !kept_topics.is_empty() {
                 found = remaining_findings(status, &deleted_topics);

@@ -115,20 +115,9 @@ impl MirrorLosses {
         )))
     }
 
-    /// Refuses a deletion while consumers are running. They would carry their positions over to the next copy, which
-    /// may have other records at those offsets, and overwrite the restored offsets.
+    /// Refuses a deletion while consumers are running.
     pub(in crate::cli) async fn check_consumers(&self, client: &Client) -> Result<(), CliError> {
-        for topic in &self.saved_offsets {
-            let groups = subscribed_groups(client, topic).await?;
-            if !groups.is_empty() {
-                return Err(CliError::new(format!(
-                    "nothing is deleted, because these groups still consume {topic}, and could skip records of its next \
-                     copy: {}\n  stop their consumers, and repeat this command; --force deletes the topic anyway",
-                    format_name_list(&groups)
-                )));
-            }
-        }
-        Ok(())
+        check_no_consumers(client, &self.saved_offsets).await
     }
 
     /// Returns the warnings for the `deleted` topics.
@@ -145,6 +134,22 @@ impl MirrorLosses {
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .collect()
     }
+}
+
+/// Refuses to delete copies that consumers are reading. They would carry their positions over to the next copy, which
+/// may have other records at those offsets, and overwrite the restored offsets.
+pub(super) async fn check_no_consumers(client: &Client, topics: &[String]) -> Result<(), CliError> {
+    for topic in topics {
+        let groups = subscribed_groups(client, topic).await?;
+        if !groups.is_empty() {
+            return Err(CliError::new(format!(
+                "nothing is deleted, because these groups still consume {topic}, and could skip records of its next \
+                 copy: {}\n  stop their consumers, and repeat this command; --force deletes the topic anyway",
+                format_name_list(&groups)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Has the controller compare the topics in `status` with the source.

@@ -279,6 +279,7 @@ fn a_running_consumer_blocks_the_deletion_of_a_copy() {
         let member = new.spawn("consume orders --group billing --follow");
         new.until("group describe billing", "Stable");
         new.assert_output("topic delete orders", 1, "still consume orders");
+        new.assert_output("mirror delete old --delete-topics --execute", 1, "still consume orders");
         drop(member);
         new.run_ok("topic delete orders");
     });
