@@ -74,7 +74,8 @@ impl Controller {
         } else if is_open && relies_on_default {
             plan.weaknesses.push(
                 "This cluster has allow.everyone.if.no.acl.found=true, so everybody could use restored topics that have no ACL, \
-                 although they were protected before.".to_owned(),
+                 although they were protected before. To keep a topic protected, first repeat its grants on its original name with \
+                 `highwater acl allow`.".to_owned(),
             );
         }
         plan

@@ -3,6 +3,7 @@
 use highwater_command_support::output::count;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::metadata::restoration::RESTORATION_BYTES_MAX;
+use highwater_core::security::{Acl, Permission};
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::history::{BackupWriter, Branch};
@@ -95,6 +96,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              to grant them again, add --allow-weaker-settings",
             indented(grants.iter())
         )),
+        RevokedAccess { acls, users } => describe_revoked_access(&acls, &users),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
              put them back, or continue without their records with --skip-damaged\n  \
@@ -221,6 +223,20 @@ pub(super) fn describe(error: RestoreError) -> CliError {
 
 fn refusal(reason: impl Display) -> CliError {
     CliError::new(format!("nothing is restored, because {reason}"))
+}
+
+fn describe_revoked_access(acls: &[Acl], users: &[String]) -> CliError {
+    let acls = acls.iter().map(|acl| match acl.permission {
+        Permission::Allow => format!("this grant returns: {acl}"),
+        Permission::Deny => format!("this denial is missing: {acl}"),
+    });
+    let users = users.iter().map(|user| format!("the old password of {user} works again"));
+    refusal(format!(
+        "the restore would undo changes of access that later backups have:{}\n  \
+         keep the clients stopped, add --allow-weaker-settings, and then repeat the changes that you still need, with \
+         `highwater acl` and `highwater user`",
+        indented(Vec::from_iter(acls.chain(users)).iter())
+    ))
 }
 
 fn describe_writers(writers: &[BackupWriter]) -> CliError {

@@ -232,6 +232,7 @@ async fn finish(
             notes.extend(omissions::note_on_expiring_records(&selection, &plan));
             notes.extend(omissions::note_on_tiering(&args.params(), &selection, &plan));
             notes.extend(omissions::note_on_lifted_retention(&plan));
+            notes.extend(args.skip_schemas.then(|| omissions::SKIPPED_SCHEMAS.to_owned()));
             notes.extend(omissions::note_on_ends(&args.params(), &selection, &plan, Outcome::Restored));
             notes.extend(match copied_to {
                 Some(url) => Some(note_on_copy(source, &url)),

@@ -278,6 +278,10 @@ fn note_on_branch_ahead(BranchAhead { branch, backup, topics }: &BranchAhead) ->
     )
 }
 
+pub(super) const SKIPPED_SCHEMAS: &str = "Warning: the topic's schemas were skipped. If its records carry schema ids, \
+    consumers decode them with whichever schemas have those ids here, now or later. `highwater schema import` adds \
+    the original ones.";
+
 /// Lists `ranges` of `topic` with their first and last offsets.
 pub(super) fn format_ranges(topic: &str, ranges: &[PartitionRange]) -> String {
     format_name_list(&Vec::from_iter(ranges.iter().map(|PartitionRange { index, offsets }| {

@@ -89,7 +89,8 @@ fn a_restore_to_a_time_has_the_denials_of_the_next_backup() {
     old.kill();
 
     let new = fixture.idle_broker("new");
-    let report = fixture.run_ok(&address(&new), &format!("restore URL --force --at @{timestamp}"));
+    let report = fixture
+        .run_ok(&address(&new), &format!("restore URL --force --allow-weaker-settings --at @{timestamp}"));
     assert_line(&report, &["denials of the next backup", "User:eve"]);
     assert_line(&report, &["no longer has these grants", "User:bob"]);
     assert!(!report.contains("factor is lowered"), "{report}");
@@ -223,7 +224,8 @@ fn later_acls_are_named_and_protect_a_topic_from_their_branch() {
 
     let new = fixture.idle_broker("new");
     let bootstrap = address(&new);
-    let report = fixture.run_ok(&bootstrap, &format!("restore URL --force --at @{timestamp}"));
+    let report =
+        fixture.run_ok(&bootstrap, &format!("restore URL --force --allow-weaker-settings --at @{timestamp}"));
     assert_line(&report, &["lacks these denials", "User:eve"]);
     assert_line(&report, &["these grants return", "User:bob"]);
     fixture.run_ok(&bootstrap, "restore URL --branch 0 --topic orders --as copy");

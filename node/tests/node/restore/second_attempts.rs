@@ -95,6 +95,9 @@ fn access_that_another_branch_revoked_is_named() {
     assert_line(&report, &["these grants return", "User:bob"]);
     assert_line(&report, &["lacks these denials", "User:eve"]);
     assert!(!report.contains("User:zoe"), "{report}");
+    let second = fixture.idle_broker("second");
+    fixture.assert_fails(&address(&second), "restore URL --force --branch 0", "this denial is missing");
+    fixture.run_ok(&address(&second), "restore URL --force --branch 0 --allow-weaker-settings");
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn revoked_passwords_are_omitted_or_named() {
 
     let new = fixture.idle_broker("new");
     fixture.run_ok(&address(&new), "user add admin");
-    let report = fixture.run_ok(&address(&new), &format!("restore URL --force {at}"));
+    let report = fixture.run_ok(&address(&new), &format!("restore URL --force --allow-weaker-settings {at}"));
     assert_line(&report, &["includes those changes", ": ada, bob."]);
     assert_line(&report, &["these users return", "user remove", ": eve."]);
     assert_line(&report, &["may differ", "--replace", ": zoe."]);
@@ -139,7 +142,7 @@ fn the_denials_of_another_branch_do_not_count_as_removed() {
 
     let new = fixture.idle_broker("new");
     let bootstrap = address(&new);
-    fixture.run_ok(&bootstrap, &format!("restore URL --force {at}"));
+    fixture.run_ok(&bootstrap, &format!("restore URL --force --allow-weaker-settings {at}"));
     fixture.run_all(
         &bootstrap,
         &[

@@ -14,10 +14,11 @@
 use super::target::IdentifiedCluster;
 use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
-    RestoreTarget, Verification,
+    RestoreTarget, Selection, Verification,
 };
 use crate::history::{self, RestoreReceipt};
 use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
+use crate::restore::RestorePlan;
 use highwater_core::metadata::restoration::RestorePayload;
 use highwater_core::metadata::{ConfigResource, Record};
 use std::time::Duration;
@@ -67,6 +68,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         target.validate(&plan.restoration).await?;
         plan.acl_changes.omit_existing_users(&target.user_names().await);
+        self.check_revoked_access(&selection, &plan)?;
         self.host.announce_plan(&selection, &plan);
 
         if !is_owner && !self.params.force {
@@ -86,6 +88,27 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let name = RestoreReceipt::name(generation);
         self.request(home, "writing the receipt", receipt.write(&*home.store, &name)).await?;
         self.commit(target, home, selection, plan).await
+    }
+
+    /// Fails if the restore would undo revocations that later backups record, unless the operator has allowed that or
+    /// has chosen a backup by its exact time.
+    fn check_revoked_access(&self, selection: &Selection, plan: &RestorePlan) -> Result<(), RestoreError> {
+        let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
+        if is_exact_backup || self.params.allow_weaker_settings {
+            return Ok(());
+        }
+        let changes = &plan.acl_changes;
+        let acls = [&changes.revoked_grants, &changes.outdated_grants, &changes.missing_denials];
+        // A protective grant locks other users out of a resource that would be open without it.
+        let acls = Vec::from_iter(
+            acls.into_iter().flatten().filter(|acl| !changes.protective_grants.contains(acl)).cloned(),
+        );
+        let users = changes.outdated_users.clone();
+        if acls.is_empty() && users.is_empty() {
+            Ok(())
+        } else {
+            Err(RestoreError::RevokedAccess { acls, users })
+        }
     }
 
     /// Replaces the delete delay in `records` with that of the store's newest backup. The delay decides how long the

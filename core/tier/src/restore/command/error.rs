@@ -47,6 +47,8 @@ pub enum RestoreError {
     UndecidedDenials(Vec<Acl>),
     /// These grants of the original were revoked under `name`, to which the restore would return them.
     RevokedGrants { name: String, grants: Vec<Acl> },
+    /// A restored cluster would regain these grants or lack these denials, and accept the old passwords of these users.
+    RevokedAccess { acls: Vec<Acl>, users: Vec<String> },
     /// The backup references these damaged or missing objects.
     DamagedObjects(Vec<DamagedObject>),
     /// Partitions that the brokers would download lack these records.
