@@ -97,6 +97,13 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             indented(grants.iter())
         )),
         RevokedAccess { acls, users } => describe_revoked_access(&acls, &users),
+        UnreadableBackups { reasons, readable } => refusal(format!(
+            "{} damaged, and may have further records, topics or changes of access:{}\n  \
+             put the objects back from a copy of the store, or restore the backup of {} with --skip-damaged",
+            count(reasons.len() as u64, "newer backup is", "newer backups are"),
+            indented(reasons.iter()),
+            datetime::format(readable)
+        )),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
              put them back, or continue without their records with --skip-damaged\n  \

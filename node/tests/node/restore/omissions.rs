@@ -394,3 +394,24 @@ fn damaged_metadata_and_schemas_do_not_pass_unnoticed() {
     target.assert_fails(&bootstrap, &restore, "the wrong schema");
     target.run_ok(&bootstrap, &format!("{restore} --skip-schemas"));
 }
+
+#[test]
+fn an_older_backup_replaces_a_damaged_one_only_on_request() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let intact = fixture.objects_named("/metadata/");
+    fixture.run_all(&address(&old), &["produce orders --file ten.txt", "backup now"]);
+    old.kill();
+    fixture.objects_named("/metadata/").iter().filter(|path| !intact.contains(path)).for_each(super::corrupt);
+
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    fixture.assert_fails(&bootstrap, "restore URL", "may have further records");
+    fixture.run_ok(&bootstrap, "restore URL --skip-damaged");
+    assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
+
+    let copy = "restore URL --topic orders --as copy --branch 0";
+    fixture.assert_fails(&bootstrap, copy, "may have further records");
+    fixture.run_ok(&bootstrap, &format!("{copy} --skip-damaged"));
+}

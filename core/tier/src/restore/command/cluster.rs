@@ -58,6 +58,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let options = self.options(generation, &summary, Verification::Downloads);
         let selection = self.select(options, None).await?;
         let (mut plan, _) = self.plan(&selection, options).await?;
+        self.check_skipped_backups(&selection.selected)?;
         self.check_losses(&plan)?;
         if self.params.is_read_only {
             plan.offset_new_schema_ids(identity.mark);

@@ -49,6 +49,8 @@ pub enum RestoreError {
     RevokedGrants { name: String, grants: Vec<Acl> },
     /// A restored cluster would regain these grants or lack these denials, and accept the old passwords of these users.
     RevokedAccess { acls: Vec<Acl>, users: Vec<String> },
+    /// Newer backups than the one from the time `readable` fit the request, but cannot be read, for these `reasons`.
+    UnreadableBackups { reasons: Vec<String>, readable: Timestamp },
     /// The backup references these damaged or missing objects.
     DamagedObjects(Vec<DamagedObject>),
     /// Partitions that the brokers would download lack these records.

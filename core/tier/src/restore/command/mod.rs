@@ -199,6 +199,18 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .map_err(|error| RestoreError::InvalidSettings { reason: error.to_string() })
     }
 
+    /// Rejects a backup that stands in for unreadable newer ones, unless the operator has allowed that. They may have
+    /// further records, topics and revocations.
+    fn check_skipped_backups(&self, selected: &SelectedBackup) -> Result<(), RestoreError> {
+        if selected.unreadable.is_empty() || self.params.skip_damaged {
+            return Ok(());
+        }
+        Err(RestoreError::UnreadableBackups {
+            reasons: selected.unreadable.clone(),
+            readable: selected.backup.name.time,
+        })
+    }
+
     /// Rejects a plan that loses records, unless the operator has allowed that.
     ///
     /// Records that the old cluster had already lost count only if consumers may treat the gap differently after the

@@ -104,6 +104,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             plan.replaced_topic =
                 Box::pin(self.find_replaced_topic(home, &usages.restored, &selection, &lineage)).await?;
         }
+        self.check_skipped_backups(&selection.selected)?;
         self.check_losses(&plan)?;
         self.check_lost_schemas(&selection, &plan, &summary)?;
         self.check_protection_is_supported(&plan, &summary)?;
