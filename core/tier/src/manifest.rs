@@ -164,7 +164,7 @@ impl Manifest {
     }
 
     /// Decodes a manifest's root object for which the caller has no pointer.
-    pub(crate) fn decode_unreferenced(bytes: &[u8]) -> Result<Self, FormatError> {
+    pub fn decode_unreferenced(bytes: &[u8]) -> Result<Self, FormatError> {
         let manifest: Self = sealed::open(MANIFEST_TAG, bytes)?;
         check_order(&manifest.entries)?;
         let end = manifest.entries[manifest.entries.len() - 1].end;

@@ -1,27 +1,16 @@
 //! Finds the uploads that follow a backup. A cluster that crashes leaves some that no backup references.
 
 use super::reader::PartitionObjectReader;
-use super::{PartitionEnd, RepairObjects, RestoreProgress, VERSION_LEAP};
+use super::{RepairObjects, RestoreProgress, VERSION_LEAP};
 use crate::backup::MetadataBackup;
+use crate::history::partitions_of;
 use crate::names::{ObjectKind, ObjectName, TOPICS_PREFIX, partition_prefix, split_topic, topic_prefix};
 use crate::parallel;
 use crate::store::{Store, StoreError, list_parsed};
-use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::Timestamp;
-use std::ops::Range;
-
-/// The records of one partition that the store has beyond the restored backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LaterUpload {
-    /// The name under which the topic is restored.
-    pub topic: String,
-    pub partition: PartitionIndex,
-    pub offsets: Range<Offset>,
-    /// The earliest point in time that is after the backup and includes all of these records.
-    pub included_at: Timestamp,
-}
 
 impl PartitionObjectReader<'_> {
     /// Lists the manifests that were written in `generations` after the pointer `saved`, in order. `leader_epoch` is the
@@ -51,17 +40,28 @@ impl PartitionObjectReader<'_> {
     }
 }
 
-/// Returns the records of `partitions` that were uploaded in `generations` after `backup`. Downloads no chunks.
-pub(super) async fn find_later_uploads(
+/// Returns the earliest time after `backup` that includes all records which were uploaded after it in `generations`, or
+/// `None` if there are none. Searches only the topic `topic_id` if there is one. Downloads no chunks.
+pub(super) async fn find_end_of_uploads(
     store: &dyn Store,
     backup: &MetadataBackup,
     generations: &SortedSet<u32>,
-    partitions: &[PartitionEnd],
-) -> Result<Vec<LaterUpload>, StoreError> {
-    let searches = Vec::from_iter(
-        partitions.iter().map(|end| Box::pin(search_partition(store, backup, generations, end))),
-    );
-    Ok(parallel::try_join_all(parallel::SMALL_OBJECTS, searches).await?.into_iter().flatten().collect())
+    topic_id: Option<TopicId>,
+) -> Result<Option<Timestamp>, StoreError> {
+    let mut searches = Vec::new();
+    for topic in backup.image.topics().filter(|topic| topic_id.is_none_or(|id| id == topic.id)) {
+        for partition in partitions_of(topic) {
+            searches.push(Box::pin(newest_later_timestamp(
+                store,
+                backup,
+                generations,
+                &topic.name,
+                partition,
+            )));
+        }
+    }
+    let newest = parallel::try_join_all(parallel::SMALL_OBJECTS, searches).await?.into_iter().flatten().max();
+    Ok(newest.map(|newest| newest.max(Timestamp(backup.name.time.0.saturating_add(1)))))
 }
 
 /// Returns the topics that were created after `backup`, and have uploaded records in `generations`.
@@ -89,26 +89,24 @@ pub(super) async fn find_unsaved_topics(
     }
 }
 
-async fn search_partition(
+async fn newest_later_timestamp(
     store: &dyn Store,
     backup: &MetadataBackup,
     generations: &SortedSet<u32>,
-    end: &PartitionEnd,
-) -> Result<Option<LaterUpload>, StoreError> {
+    topic: &str,
+    partition: TopicPartition,
+) -> Result<Option<Timestamp>, StoreError> {
     let no_objects = RepairObjects::new();
     let progress = RestoreProgress::default();
-    let mut reader = PartitionObjectReader::new(store, &no_objects, &progress, &end.topic, end.partition);
-    let saved = end.saved.unwrap_or(ManifestPointer::NONE);
-    let epoch = backup.image.partition(end.partition).map_or(LeaderEpoch(0), |state| state.leader_epoch);
-    for id in reader.later_manifests(&saved, epoch, generations).await?.into_iter().rev() {
+    let mut reader = PartitionObjectReader::new(store, &no_objects, &progress, topic, partition);
+    let saved = backup.image.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
+    let epoch = backup.image.partition(partition).map_or(LeaderEpoch(0), |state| state.leader_epoch);
+    let mut newest = None;
+    // Retention and compaction remove records from the later manifests, so each one may have the highest timestamp.
+    for id in reader.later_manifests(&saved, epoch, generations).await? {
         let Some(manifest) = reader.unreferenced_manifest(id, saved.end).await? else { continue };
         let later = manifest.entries.iter().filter(|entry| entry.end > saved.end);
-        return Ok(later.map(|entry| entry.max_timestamp).max().map(|newest| LaterUpload {
-            topic: end.topic.clone(),
-            partition: end.partition.partition,
-            offsets: saved.end..manifest.producer_snapshot.end,
-            included_at: newest.max(Timestamp(backup.name.time.0.saturating_add(1))),
-        }));
+        newest = newest.max(later.map(|entry| entry.max_timestamp).max());
     }
-    Ok(None)
+    Ok(newest)
 }

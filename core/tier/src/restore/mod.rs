@@ -43,7 +43,6 @@ pub use access::{AclChanges, RemovedDenials};
 pub use copy::CopyParams;
 pub use expired_records::ExpiredRecords;
 pub use highwater_core::coordinator::group::LoweredOffset;
-pub use later_uploads::LaterUpload;
 pub use other_branches::BranchAhead;
 pub use point_in_time::cut::ChunkExcerpt;
 pub use point_in_time::settings::SettingChange;
@@ -253,8 +252,6 @@ pub struct RestorePlan {
     pub unsaved_topics: SortedSet<TopicId>,
     /// The offsets that the live original had when the restore began, and that the store lacks.
     pub uncopied: Vec<command::PartitionRange>,
-    /// The records that a restore without a time omits, because they were uploaded after the backup.
-    pub later_uploads: Vec<LaterUpload>,
     /// The backups that still have records which were deleted after an earlier restore.
     pub expired_records: Vec<ExpiredRecords>,
     /// The last other topic of the restored name, if clients have written to it.

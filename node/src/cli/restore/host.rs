@@ -1,13 +1,11 @@
 //! The clock of `highwater restore`, and its progress reports on the terminal.
 
-use super::omissions::LaterUploads;
 use super::with_progress;
 use highwater_command_support::output::{bytes, note};
 use highwater_core::time::{Instant, Now};
 use highwater_operations::groups::lag::duration;
 use highwater_tier::relocation::MoveNotice;
-use highwater_tier::restore::RestorePlan;
-use highwater_tier::restore::command::{RestoreActivity, RestoreHost, RestoreStore, Selection};
+use highwater_tier::restore::command::{RestoreActivity, RestoreHost, RestoreStore};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -65,12 +63,6 @@ impl RestoreHost for TerminalHost {
 
     async fn perform<T>(&self, activity: RestoreActivity<'_>, work: impl Future<Output = T>) -> T {
         with_progress(|| self.describe(activity), work).await
-    }
-
-    fn announce_plan(&self, selection: &Selection, plan: &RestorePlan) {
-        if let Some(later) = LaterUploads::new(selection, plan) {
-            note(format!("warning: {}", later.describe()));
-        }
     }
 
     fn warn_moved_store(&self, notice: &MoveNotice) {

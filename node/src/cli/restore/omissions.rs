@@ -12,53 +12,8 @@ use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::names::topic_prefix;
 use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
 use highwater_tier::restore::{AclChanges, BranchAhead, ReplacedTopic, RestorePlan};
-use serde::Serialize;
 
 const KEEP_RECORDS: &str = "--set retention.ms=-1 --set retention.bytes=-1";
-
-/// The records that were uploaded after the restored backup.
-#[derive(Serialize)]
-pub(super) struct LaterUploads {
-    /// The flags with which a restore includes them.
-    flags: String,
-    partitions: Vec<LaterUploadRow>,
-}
-
-#[derive(Serialize)]
-struct LaterUploadRow {
-    topic: String,
-    partition: i32,
-    first_offset: i64,
-    last_offset: i64,
-}
-
-impl LaterUploads {
-    /// Returns `None` if `plan` omits no upload.
-    pub(super) fn new(selection: &Selection, plan: &RestorePlan) -> Option<Self> {
-        let at = plan.later_uploads.iter().map(|upload| upload.included_at).max()?;
-        let mut partitions = Vec::from_iter(plan.later_uploads.iter().map(|upload| LaterUploadRow {
-            topic: upload.topic.clone(),
-            partition: upload.partition.0,
-            first_offset: upload.offsets.start.0,
-            last_offset: upload.offsets.end.0 - 1,
-        }));
-        // The text shows only the first rows.
-        partitions.sort_by_key(|row| highwater_core::metadata::is_internal(&row.topic));
-        Some(Self { flags: format_flags(selection, at), partitions })
-    }
-
-    /// Describes the records and the flags, as the text of a warning.
-    pub(super) fn describe(&self) -> String {
-        let ranges = self.partitions.iter().map(|row| {
-            format!("{}-{} (offsets {} to {})", row.topic, row.partition, row.first_offset, row.last_offset)
-        });
-        format!(
-            "this restore omits records that were uploaded after the backup: {}. A restore with `{}` includes them.",
-            format_name_list(&Vec::from_iter(ranges)),
-            self.flags
-        )
-    }
-}
 
 /// Returns the flags that select the time `at` for the branch and topic of `selection`.
 fn format_flags(selection: &Selection, at: Timestamp) -> String {
@@ -163,9 +118,6 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
             format_name_list(&expired.topics),
             format_flags(selection, expired.backup.time)
         ));
-    }
-    if let Some(later) = LaterUploads::new(selection, plan) {
-        notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
     }
     notes
 }
@@ -313,11 +265,8 @@ pub(super) fn note_on_ends(
              `highwater topic describe {name}` shows the original's end offsets."
         ));
     }
-    // The notes on cuts and on later uploads already explain those ends.
-    if selection.presence == TopicPresence::Exists
-        || selection.point.is_some()
-        || !plan.later_uploads.is_empty()
-    {
+    // The notes on cuts already explain those ends.
+    if selection.presence == TopicPresence::Exists || selection.point.is_some() {
         return None;
     }
     let ends = plan.partitions.iter().map(|end| {

@@ -146,7 +146,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
     let Some(point) = &selection.point else { return Vec::new() };
     let mut notes = Vec::new();
     let cuts = || plan.partitions.iter().filter_map(|end| Some((end, end.cut.as_ref()?)));
-    if cuts().any(|(end, cut)| cut.uses_producer_clocks && !end.is_internal) {
+    if !selection.is_end_of_store && cuts().any(|(end, cut)| cut.uses_producer_clocks && !end.is_internal) {
         notes.push(
             "Cuts by the producers' clocks trust the records' timestamps: a fast clock ends a log too early, and a slow one or \
              replayed records let later writes in.".to_owned(),
@@ -158,7 +158,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
              `highwater backup now` uploads them.".to_owned(),
         );
     }
-    if point.at > super::now() {
+    if !selection.is_end_of_store && point.at > super::now() {
         notes.push("Warning: the time is in the future. A time without an offset is in UTC.".to_owned());
     }
     notes.extend(warnings_on_cuts(plan));

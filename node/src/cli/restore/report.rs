@@ -1,7 +1,7 @@
 //! The report of a restore: where each partition ends, and which data are or may be lost.
 
 use super::now;
-use super::omissions::{LaterUploads, notes_on_omissions};
+use super::omissions::notes_on_omissions;
 use super::position::{Position, notes_on_time};
 use super::settings::notes_on_settings;
 use highwater_command_support::Output;
@@ -56,7 +56,6 @@ pub(super) struct Report {
     damage: Vec<DamageRow>,
     lost_before_backup: Vec<LostOffsetRange>,
     unreadable_backups: Vec<String>,
-    later_uploads: Option<LaterUploads>,
     #[serde(flatten)]
     position: Position,
     notes: Vec<String>,
@@ -219,7 +218,6 @@ impl Report {
             damage: damage.collect(),
             lost_before_backup: plan.partitions.iter().flat_map(PartitionEnd::lost_ranges).collect(),
             unreadable_backups: chosen.unreadable.clone(),
-            later_uploads: LaterUploads::new(selection, plan),
             position: Position::new(selection, plan),
             notes: [
                 notes_on_time(selection, plan),
@@ -382,9 +380,7 @@ fn notes_on_empty_topics(plan: &RestorePlan) -> Vec<String> {
         .restoration
         .topics
         .iter()
-        .filter(|topic| !saved.contains(&topic.name) && topic.id != SCHEMAS_TOPIC_ID)
-        // The note on later uploads says how to restore the records of these topics.
-        .filter(|topic| plan.later_uploads.iter().all(|upload| upload.topic != topic.name));
+        .filter(|topic| !saved.contains(&topic.name) && topic.id != SCHEMAS_TOPIC_ID);
     let uploaded = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.end.0 > 0));
     let uploaded = SortedSet::from_iter(uploaded.map(|end| end.topic.clone()));
     let (trimmed, empty): (Vec<String>, Vec<String>) =

@@ -39,11 +39,11 @@ pub(super) fn assert_line(output: &str, parts: &[&str]) {
 }
 
 #[test]
-fn uploads_after_the_newest_backup_are_named_with_the_flag_that_restores_them() {
+fn a_restore_includes_the_uploads_after_the_newest_backup() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");
     fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
-    assert!(!fixture.run_ok("", "restore URL --dry-run").contains("omits"));
+    assert!(!fixture.run_ok("", "restore URL --dry-run").contains("Later uploads"));
     let backups = fixture.objects_named("/metadata/");
     fixture.run_all(
         &address(&old),
@@ -56,19 +56,13 @@ fn uploads_after_the_newest_backup_are_named_with_the_flag_that_restores_them() 
     let report = fixture.run_ok("", &format!("restore URL --dry-run {}", at_now()));
     assert_line(&report, &["created after the last backup", "in topics/"]);
 
-    let report: Value = serde_json::from_str(&fixture.run_ok("", "restore URL --dry-run --json")).unwrap();
-    let flags = report["later_uploads"]["flags"].as_str().unwrap();
-    let first = fixture.idle_broker("first");
-    let (_, result, warnings) = fixture.run(&address(&first), "restore URL --force");
-    for output in [result, warnings] {
-        assert_line(&output, &["orders-0 (offsets 10 to 19)", flags]);
-    }
-    fixture.run_ok(&address(&first), "backup now");
-    first.kill();
-
-    let second = fixture.idle_broker("second");
-    fixture.run_ok(&address(&second), &format!("restore URL --force {flags}"));
-    assert_eq!(fixture.run_ok(&address(&second), "consume orders"), numbers(0..10).repeat(2));
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    let report = fixture.run_ok(&bootstrap, "restore URL --force");
+    assert_line(&report, &["orders-0", "10", "20", "end of store"]);
+    assert_line(&report, &["created after the last backup", "in topics/"]);
+    assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10).repeat(2));
+    assert!(fixture.run_ok(&bootstrap, "restore URL --force").contains("Nothing is changed"));
 }
 
 #[test]
@@ -408,8 +402,8 @@ fn an_older_backup_replaces_a_damaged_one_only_on_request() {
     let new = fixture.idle_broker("new");
     let bootstrap = address(&new);
     fixture.assert_fails(&bootstrap, "restore URL", "may have further records");
-    fixture.run_ok(&bootstrap, "restore URL --skip-damaged");
-    assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
+    fixture.run_ok(&bootstrap, "restore URL --skip-damaged --force");
+    assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10).repeat(2));
 
     let copy = "restore URL --topic orders --as copy --branch 0";
     fixture.assert_fails(&bootstrap, copy, "may have further records");

@@ -4,8 +4,12 @@ use super::SimClock;
 use super::monitor::{MonitoredStore, RequestMonitor};
 use crate::shared::rng::Rng;
 use crate::shared::tier::{BucketObjects, SharedStore, SimStore, StoreClient, StoreClock, StoreFaults};
+use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::sync::Mutex;
+use highwater_core::tier::ManifestPointer;
 use highwater_tier::backup::{self, BackupName, MetadataBackup};
+use highwater_tier::manifest::Manifest;
+use highwater_tier::names::{ObjectKind, ObjectName};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,5 +78,27 @@ impl SimBucket {
     /// Returns the readable metadata backups, newest first.
     pub(crate) fn backups(&self) -> impl Iterator<Item = MetadataBackup> {
         self.backup_names().into_iter().rev().filter_map(|name| self.backup(name))
+    }
+
+    /// Returns the metadata of `backup`, with each log extended to its last upload. A restore without a time must
+    /// bring exactly these records.
+    pub(crate) fn add_later_uploads(&self, backup: MetadataBackup) -> MetadataImage {
+        let MetadataBackup { name: backup_name, mut image, .. } = backup;
+        for (name, body) in self.objects().iter() {
+            let Some(ObjectName { kind: ObjectKind::Manifest, partition, id }) = ObjectName::parse(name)
+            else {
+                continue;
+            };
+            let Some(state) = image.partition(partition) else { continue };
+            let saved = image.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
+            let is_later = id.generation == backup_name.generation
+                && id.version > saved.version
+                && id.leader_epoch >= state.leader_epoch;
+            if is_later && let Ok(manifest) = Manifest::decode_unreferenced(body) {
+                let end = saved.end.max(manifest.producer_snapshot.end);
+                image.replay(&Record::Pointer { partition, pointer: ManifestPointer { end, ..saved } });
+            }
+        }
+        image
     }
 }

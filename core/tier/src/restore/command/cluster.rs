@@ -70,7 +70,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         target.validate(&plan.restoration).await?;
         plan.acl_changes.omit_existing_users(&target.user_names().await);
         self.check_revoked_access(&selection, &plan)?;
-        self.host.announce_plan(&selection, &plan);
 
         if !is_owner && !self.params.force {
             self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;

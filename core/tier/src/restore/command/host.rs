@@ -1,10 +1,9 @@
 //! The interfaces through which a [`RestoreCommand`](super::RestoreCommand) reaches the clock, the operator and
 //! the cluster.
 
-use super::{PartitionRange, ProbeLookup, RestoreError, RestoreStore, Selection, StoreProbe};
+use super::{PartitionRange, ProbeLookup, RestoreError, RestoreStore, StoreProbe};
 use crate::control::BackupOverview;
 use crate::relocation::MoveNotice;
-use crate::restore::RestorePlan;
 use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, Subject};
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::security::Acl;
@@ -57,9 +56,6 @@ pub trait RestoreHost {
 
     /// Warns the operator that the restore reads a store which its cluster has left.
     fn warn_moved_store(&self, _notice: &MoveNotice) {}
-
-    /// Receives the plan of a cluster restore while the operator can still interrupt it without consequences.
-    fn announce_plan(&self, _selection: &Selection, _plan: &RestorePlan) {}
 }
 
 /// The cluster that receives a restore. An implementation repeats each request until the active controller

@@ -45,7 +45,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The operator's choices, which correspond to the flags of `highwater restore`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreParams {
-    /// The time up to which records are restored. The exact time of a backup selects that backup as it is.
+    /// The time up to which records are restored. The exact time of a backup selects that backup as it is. `None`
+    /// restores all records that the store has.
     pub at: Option<Timestamp>,
     /// The operator's text for `at` if it was relative, such as `3h ago`.
     pub relative_time: Option<String>,

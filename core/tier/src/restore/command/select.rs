@@ -4,6 +4,7 @@ use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, 
 use crate::backup::BackupName;
 use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
 use crate::relocation::StoreMove;
+use crate::restore::later_uploads::find_end_of_uploads;
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::ExistingTopic;
@@ -21,6 +22,8 @@ pub struct Selection {
     pub other_branches: Vec<u32>,
     /// The time up to which the logs are extended. `None` if the backup is restored as it is.
     pub point: Option<PointInTime>,
+    /// Whether the operator gave no time, and `point` is the time of the last record that was uploaded after the backup.
+    pub is_end_of_store: bool,
     /// The original's id, for the restore of a topic.
     pub topic_id: Option<TopicId>,
     /// Whether that original still exists.
@@ -130,7 +133,31 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
         let is_foreign = self.params.is_read_only && existing.is_none();
-        Ok(Selection { topic_id: summary.topic_id, presence, has_moved, is_foreign, ..selection })
+        let mut selection =
+            Selection { topic_id: summary.topic_id, presence, has_moved, is_foreign, ..selection };
+        // The cluster backs up a live original for this restore, so any later upload has only newer records.
+        let is_just_saved = presence == TopicPresence::Exists && !self.params.is_read_only;
+        if self.params.at.is_none() && !is_just_saved {
+            Box::pin(self.extend_to_end_of_store(&mut selection, &history, branches[index])).await?;
+        }
+        Ok(selection)
+    }
+
+    /// Adds the records that were uploaded after the selected backup, as they are before a crash.
+    async fn extend_to_end_of_store(
+        &self,
+        selection: &mut Selection,
+        history: &History,
+        branch: &Branch,
+    ) -> Result<(), RestoreError> {
+        let backup = &selection.selected.backup;
+        let generations = history.generations_from(branch.id, backup.name);
+        let search = find_end_of_uploads(&*self.source.store, backup, &generations, selection.topic_id);
+        if let Some(end) = self.request(self.source, "searching for later uploads", search).await? {
+            selection.point = Some(self.point_after(history, branch, backup.name, end).await?);
+            selection.is_end_of_store = true;
+        }
+        Ok(())
     }
 
     /// Rejects a request for a state that the cluster reached after it had moved to another store. Otherwise,
@@ -189,6 +216,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 .filter(|other| *other != id)
                 .collect(),
             point,
+            is_end_of_store: false,
             topic_id: None,
             presence: TopicPresence::Unknown,
             history: history.clone(),

@@ -7,7 +7,7 @@ use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
 use crate::restore::access::{find_earlier_acls, find_last_acls, read_acl_history};
 use crate::restore::expired_records::find_expired_records;
-use crate::restore::later_uploads::{find_later_uploads, find_unsaved_topics};
+use crate::restore::later_uploads::find_unsaved_topics;
 use crate::restore::other_branches::find_branches_ahead;
 use crate::restore::point_in_time::later_schemas::{LaterSchemas, schemas_pointer};
 use crate::restore::schemas::BackupSchemas;
@@ -124,7 +124,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .await?;
         }
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
-        self.read_source(self.add_omitted_uploads(selection, &mut plan)).await?;
+        self.read_source(self.add_unsaved_topics(selection, &mut plan)).await?;
         let search = find_expired_records(
             store,
             &selection.history,
@@ -178,8 +178,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok((plan, registry))
     }
 
-    /// Finds the uploads after the selected backup that `plan` omits.
-    async fn add_omitted_uploads(
+    /// Finds the topics that have uploaded records, but are in no backup.
+    async fn add_unsaved_topics(
         &self,
         selection: &Selection,
         plan: &mut RestorePlan,
@@ -187,9 +187,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let store = &*self.source.store;
         let backup = &selection.selected.backup;
         let generations = selection.history.generations_from(selection.branch, backup.name);
-        if self.params.at.is_none() {
-            plan.later_uploads = find_later_uploads(store, backup, &generations, &plan.partitions).await?;
-        }
         let is_last = selection.point.as_ref().map_or(self.params.at.is_none(), |point| point.next.is_none());
         if is_last && selection.topic_id.is_none() {
             plan.unsaved_topics = find_unsaved_topics(store, backup, &generations).await?;

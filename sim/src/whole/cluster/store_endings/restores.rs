@@ -32,7 +32,7 @@ impl StoreRun<'_> {
         let lost = self.store().reset_for_restore();
         *bucket.model.lock() =
             SimStore::new(self.rng.fork(), StoreFaults::random(&mut self.rng)).with_objects(copy);
-        let backup = bucket.backups().next()?.image;
+        let backup = bucket.add_later_uploads(bucket.backups().next()?);
         self.start_all().await?;
 
         let params = RestoreParams {
@@ -106,6 +106,7 @@ impl StoreRun<'_> {
         self.cluster.run_for(50).await;
         let id = TopicId(topic.id.0);
         let backup = bucket.backups().find(|backup| backup.image.topic_by_id(id).is_some());
+        let backup = backup.map(|backup| bucket.add_later_uploads(backup));
         let pause_ms_max = if self.rng.happens(200) { delay_ms + 1000 } else { 300 };
         self.cluster.run_for(self.rng.within(0, pause_ms_max)).await;
         let params = RestoreParams {
@@ -126,7 +127,7 @@ impl StoreRun<'_> {
         }
 
         self.cluster.inherit_sent_values(&topic, &name)?;
-        let backup = backup?.image;
+        let backup = backup?;
         let restored = RestoredTopics::One { id, name: &name };
         self.cluster.check_restored(self.clients, &mut self.rng, &backup, restored, &lost).await?;
         self.cluster.run_for(GARBAGE_COLLECTION_WAIT_MS).await;
