@@ -32,7 +32,7 @@ use highwater_protocol::messages::{
     IncrementalAlterConfigsRequestResource, OpData, RestoreResponse,
 };
 
-const ALL_RECORDS_EXPIRED: &str = "All records of the topic are older than its retention, and would be deleted at once. Keep \
+pub(super) const ALL_RECORDS_EXPIRED: &str = "All records of the topic are older than its retention, and would be deleted at once. Keep \
     them with --set retention.ms=-1, or accept that with --allow-weaker-settings.";
 
 /// The maximum number of notes for the operator in one restore response. Further notes are only counted.

@@ -2,6 +2,7 @@
 //! restores the dynamic settings, but the nodes' configuration files may differ, and weaker defaults could lose
 //! data.
 
+use super::restore::ALL_RECORDS_EXPIRED;
 use super::{ApiError, Controller, PlanContext};
 use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting};
 use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_long, validate_topic};
@@ -102,7 +103,12 @@ impl Controller {
             } else {
                 "To restore the topic with weaker protection, add --allow-weaker-settings."
             };
-            let message = format!("{} {advice}", blocking.join(" "));
+            let mut message = format!("{} {advice}", blocking.join(" "));
+            // The same flag accepts this loss, so the operator must learn of it now.
+            let has_expired = |topic| restoration.conditions.has_only_expired_records(topic);
+            if restoration.generation.is_none() && restoration.topics.iter().any(has_expired) {
+                message = format!("{message} {ALL_RECORDS_EXPIRED}");
+            }
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         comparison.notes.extend(blocking);

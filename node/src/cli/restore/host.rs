@@ -5,7 +5,7 @@ use highwater_command_support::output::{bytes, note};
 use highwater_core::time::{Instant, Now};
 use highwater_operations::groups::lag::duration;
 use highwater_tier::relocation::MoveNotice;
-use highwater_tier::restore::command::{RestoreActivity, RestoreHost, RestoreStore};
+use highwater_tier::restore::command::{RestoreActivity, RestoreError, RestoreHost, RestoreStore};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -63,6 +63,10 @@ impl RestoreHost for TerminalHost {
 
     async fn perform<T>(&self, activity: RestoreActivity<'_>, work: impl Future<Output = T>) -> T {
         with_progress(|| self.describe(activity), work).await
+    }
+
+    fn report_further_refusal(&self, reason: RestoreError) {
+        note(super::errors::describe(reason).to_string());
     }
 
     fn warn_moved_store(&self, notice: &MoveNotice) {

@@ -103,7 +103,8 @@ pub(super) struct RestoreArgs {
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
     /// Continue even if the restored records would have weaker access control, for example because this cluster does
-    /// not enforce ACLs. Also continue if group offsets would expire sooner than in the original cluster
+    /// not enforce ACLs. Also continue if group offsets would expire sooner than in the original cluster, or if
+    /// retention would delete all records of the topic given in --topic
     #[arg(long)]
     allow_weaker_settings: bool,
     /// Read and check every object in the backup, and change nothing
@@ -193,6 +194,11 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
                 &dry_run.plan,
                 Outcome::Rehearsed,
             ));
+            if dry_run.undoes_revocations {
+                notes.push(
+                    "To undo these changes of access, the restore needs --allow-weaker-settings.".to_owned(),
+                );
+            }
             let report = Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, notes);
             output.print(&report, Report::text)?;
             dry_run.verdict.map_err(errors::describe)
@@ -258,8 +264,7 @@ async fn finish(
             }
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;
             leaders::wait_for_plan(client, &plan).await?;
-            // With a time, the uncopied records may be later than that time.
-            if selection.point.is_none() && !plan.uncopied.is_empty() {
+            if omissions::lacks_requested_records(client, &selection, &plan).await {
                 return Err(CliError::new(
                     "the copy is incomplete; see the warning about the records that it lacks",
                 ));

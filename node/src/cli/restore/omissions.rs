@@ -8,6 +8,7 @@ use highwater_core::security::{Acl, PatternType};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
+use highwater_operations::offsets::{self, PartitionName};
 use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::names::topic_prefix;
 use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
@@ -239,6 +240,27 @@ pub(super) fn format_ranges(topic: &str, ranges: &[PartitionRange]) -> String {
     format_name_list(&Vec::from_iter(ranges.iter().map(|PartitionRange { index, offsets }| {
         format!("{topic}-{index} (offsets {} to {})", offsets.start.0, offsets.end.0 - 1)
     })))
+}
+
+/// Returns whether a copy lacks records of its live original that the request covers, or may cover.
+pub(super) async fn lacks_requested_records(
+    client: &Client,
+    selection: &Selection,
+    plan: &RestorePlan,
+) -> bool {
+    let Some(original) = &plan.restoration.protection.topic else { return false };
+    let Some(point) = &selection.point else { return !plan.uncopied.is_empty() };
+    for range in &plan.uncopied {
+        let index = i32::try_from(range.index).expect("a partition index fits an i32");
+        let partition = PartitionName::new(&original.name, index);
+        let after_time = Timestamp(point.at.0.saturating_add(1));
+        let found = offsets::list(client, std::slice::from_ref(&partition), after_time).await;
+        let first_later = found.ok().and_then(|found| found.get(&partition).copied());
+        if first_later.is_none_or(|offset| offset > range.offsets.start.0) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Names the records of a live original that a copy lacks. Without a live original, says where the saved records end.

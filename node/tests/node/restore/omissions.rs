@@ -2,7 +2,6 @@
 
 use super::{Fixture, address, numbers};
 use crate::broker::harness::Broker;
-use serde_json::Value;
 use std::path::PathBuf;
 
 impl Fixture {

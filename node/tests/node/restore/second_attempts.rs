@@ -94,6 +94,7 @@ fn access_that_another_branch_revoked_is_named() {
     assert_line(&report, &["these users return", ": bob."]);
     assert_line(&report, &["these grants return", "User:bob"]);
     assert_line(&report, &["lacks these denials", "User:eve"]);
+    assert_line(&report, &["the restore needs --allow-weaker-settings"]);
     assert!(!report.contains("User:zoe"), "{report}");
     let second = fixture.idle_broker("second");
     fixture.assert_fails(&address(&second), "restore URL --force --branch 0", "this denial is missing");

@@ -67,9 +67,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if leaves_other_branches && !self.params.is_read_only {
             self.keep_delete_delay(home, &mut plan.restoration.records).await?;
         }
-        target.validate(&plan.restoration).await?;
         plan.acl_changes.omit_existing_users(&target.user_names().await);
-        self.check_revoked_access(&selection, &plan)?;
+        let weaknesses = Vec::from_iter(self.find_revoked_access(&selection, &plan));
+        self.validate(target, &plan, weaknesses).await?;
 
         if !is_owner && !self.params.force {
             self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;
@@ -90,12 +90,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.commit(target, home, selection, plan).await
     }
 
-    /// Fails if the restore would undo revocations that later backups record, unless the operator has allowed that or
-    /// has chosen a backup by its exact time.
-    fn check_revoked_access(&self, selection: &Selection, plan: &RestorePlan) -> Result<(), RestoreError> {
+    /// Returns the revocations that later backups record and the restore would undo, unless the operator has chosen a
+    /// backup by its exact time.
+    pub(super) fn find_revoked_access(
+        &self,
+        selection: &Selection,
+        plan: &RestorePlan,
+    ) -> Option<RestoreError> {
         let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
-        if is_exact_backup || self.params.allow_weaker_settings {
-            return Ok(());
+        if is_exact_backup {
+            return None;
         }
         let changes = &plan.acl_changes;
         let acls = [&changes.revoked_grants, &changes.outdated_grants, &changes.missing_denials];
@@ -104,11 +108,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             acls.into_iter().flatten().filter(|acl| !changes.protective_grants.contains(acl)).cloned(),
         );
         let users = changes.outdated_users.clone();
-        if acls.is_empty() && users.is_empty() {
-            Ok(())
-        } else {
-            Err(RestoreError::RevokedAccess { acls, users })
-        }
+        let has_revocations = !acls.is_empty() || !users.is_empty();
+        has_revocations.then_some(RestoreError::RevokedAccess { acls, users })
     }
 
     /// Replaces the delete delay in `records` with that of the store's newest backup. The delay decides how long the

@@ -54,6 +54,9 @@ pub trait RestoreHost {
     /// Warns the operator that the restore skips a newer backup, which is unreadable for `reason`.
     fn warn_skipped_backup(&self, reason: &str);
 
+    /// Reports a reason for a refusal besides the one that the command returns.
+    fn report_further_refusal(&self, _reason: RestoreError) {}
+
     /// Warns the operator that the restore reads a store which its cluster has left.
     fn warn_moved_store(&self, _notice: &MoveNotice) {}
 }

@@ -128,6 +128,8 @@ pub struct DryRun {
     pub plan: RestorePlan,
     /// The reason why the backup fails the check, if it does. The plan is valid in either case.
     pub verdict: Result<(), RestoreError>,
+    /// Whether a cluster restore would undo later revocations, for which it lacks the operator's order.
+    pub undoes_revocations: bool,
 }
 
 /// Whether planning verifies all objects, or only those that brokers will download.
@@ -169,7 +171,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let selection = self.select(options, None).await?;
         let (plan, _) = self.plan(&selection, options).await?;
         let verdict = self.check_dry_run(&selection.selected, &plan);
-        Ok(DryRun { selection, plan, verdict })
+        let undoes_revocations = self.params.topic.is_none()
+            && !self.params.allow_weaker_settings
+            && self.find_revoked_access(&selection, &plan).is_some();
+        Ok(DryRun { selection, plan, verdict, undoes_revocations })
     }
 
     fn check_dry_run(&self, selected: &SelectedBackup, plan: &RestorePlan) -> Result<(), RestoreError> {
@@ -232,6 +237,28 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let newly_tiered = plan.partitions.iter().filter(|end| end.was_downloaded());
         let gaps = Vec::from_iter(newly_tiered.flat_map(|end| end.lost_ranges()));
         if gaps.is_empty() { Ok(()) } else { Err(RestoreError::TieredGaps(gaps)) }
+    }
+
+    /// Has the controller validate `plan`, and fails if the command has found `weaknesses` of its own.
+    ///
+    /// One flag accepts all weaker settings, so a refusal must show all of them.
+    async fn validate<T: RestoreTarget>(
+        &self,
+        target: &T,
+        plan: &RestorePlan,
+        mut weaknesses: Vec<RestoreError>,
+    ) -> Result<(), T::Error> {
+        let mut verdict = target.validate(&plan.restoration).await;
+        if self.params.allow_weaker_settings {
+            return verdict;
+        }
+        if verdict.is_ok()
+            && let Some(last) = weaknesses.pop()
+        {
+            verdict = Err(last.into());
+        }
+        weaknesses.into_iter().for_each(|reason| self.host.report_further_refusal(reason));
+        verdict
     }
 
     fn restored_name<'a>(&'a self, name: &'a str) -> &'a str {

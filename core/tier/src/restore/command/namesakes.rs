@@ -149,8 +149,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }))
     }
 
-    /// Adds the `former` denials that were removed to the original's ACLs, and returns whether there are any. Fails if a
-    /// revoked grant would return to the restored name, unless the operator has allowed that.
+    /// Adds the `former` denials that were removed to the original's ACLs, and returns whether there are any. Also adds
+    /// the revoked grants that would return to the restored name to `plan`.
     pub(super) async fn apply_former_acls<T: RestoreTarget>(
         &self,
         target: &T,
@@ -171,11 +171,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         } else {
             target.topic_acls(&original.name).await?.unwrap_or_default()
         };
-        let grants = returning_grants(&inherited, former, &current);
-        if !grants.is_empty() && !self.params.allow_weaker_settings {
-            return Err(RestoreError::RevokedGrants { name, grants }.into());
-        }
-        plan.acl_changes.returning_grants = grants;
+        plan.acl_changes.returning_grants = returning_grants(&inherited, former, &current);
 
         let denials = removed_denials(&removed_denials(former, &current), &inherited);
         if denials.is_empty() {

@@ -107,7 +107,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.check_skipped_backups(&selection.selected)?;
         self.check_losses(&plan)?;
         self.check_lost_schemas(&selection, &plan, &summary)?;
-        self.check_protection_is_supported(&plan, &summary)?;
         let former =
             Box::pin(self.find_former_acls(home, &mut usages, &selection, &lineage, generation)).await?;
         let has_former_denials =
@@ -116,7 +115,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.decide_removed_denials(target, &selection, generation, &mut plan).await?;
         }
         plan.rename_topic_id(self.copy_id);
-        target.validate(&plan.restoration).await?;
+        self.validate(target, &plan, self.find_weaker_protection(&plan, &summary, new_name)).await?;
         // Copying may take long, so the schemas that are known without it are checked first.
         Box::pin(self.plan_schema_import(target, &schemas, name, &SortedSet::new())).await?;
         self.confirm_store(target, home).await?;
@@ -379,19 +378,25 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(())
     }
 
-    /// Fails if the topic needs the ACLs of its original, and the controller would ignore them. Under its own name and in
-    /// its own cluster, a topic already has them.
-    fn check_protection_is_supported(
+    /// Returns the ways in which the topic `name` would be less protected, and that the controller cannot see.
+    fn find_weaker_protection(
         &self,
         plan: &RestorePlan,
         summary: &RestoreTargetSummary,
-    ) -> Result<(), RestoreError> {
+        name: &str,
+    ) -> Vec<RestoreError> {
+        let mut weaknesses = Vec::new();
         let is_protected = plan.restoration.protection.default_access != DefaultAccess::Unchecked;
+        // Under its own name and in its own cluster, a topic already has the ACLs of its original.
         let is_moved = self.params.is_read_only || self.params.new_name.is_some();
-        if is_protected && is_moved && !summary.checks_protection && !self.params.allow_weaker_settings {
-            return Err(RestoreError::ProtectionUnchecked);
+        if is_protected && is_moved && !summary.checks_protection {
+            weaknesses.push(RestoreError::ProtectionUnchecked);
         }
-        Ok(())
+        let grants = &plan.acl_changes.returning_grants;
+        if !grants.is_empty() {
+            weaknesses.push(RestoreError::RevokedGrants { name: name.to_owned(), grants: grants.clone() });
+        }
+        weaknesses
     }
 
     /// Waits until the cluster holds the store's lease. A cluster on a copy of the disks also matches the
