@@ -162,23 +162,44 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<Unsav
     }))
 }
 
-/// Returns `None` if no partition is backed up, or a query fails.
-async fn query_logs(cluster: &Client, topics: &[String]) -> Option<Vec<LogOffsets>> {
+/// Returns the end of the uploads of each partition of `topics`. The result is empty if the cluster has no store.
+async fn query_uploads(cluster: &Client, topics: &[String]) -> SortedMap<PartitionName, Option<i64>> {
     let tiers = tiers::of_topics(cluster, topics).await;
-    if tiers.is_empty() {
+    let mut uploads =
+        SortedMap::from_iter(tiers.into_iter().map(|(name, tiers)| (name, tiers.store_end_offset)));
+    let has_unreported_topic = topics.iter().any(|topic| uploads.keys().all(|name| name.topic != *topic));
+    // A leader reports nothing for a partition whose uploads have never been on.
+    if has_unreported_topic
+        && let Ok(BackupControlReply::Status(status)) = send(cluster, &BackupControlRequest::Status).await
+    {
+        for topic in
+            status.topics.iter().filter(|topic| !topic.is_upload_enabled && topics.contains(&topic.name))
+        {
+            for (saved, index) in topic.backup_ends.iter().zip(0..) {
+                uploads.entry(PartitionName::new(&topic.name, index)).or_insert(saved.map(|(end, _)| end.0));
+            }
+        }
+    }
+    uploads
+}
+
+/// Returns `None` if the cluster has no store, or a query fails.
+async fn query_logs(cluster: &Client, topics: &[String]) -> Option<Vec<LogOffsets>> {
+    let uploads = query_uploads(cluster, topics).await;
+    if uploads.is_empty() {
         return None;
     }
-    let backed_up = Vec::from_iter(tiers.keys().cloned());
+    let backed_up = Vec::from_iter(uploads.keys().cloned());
     let starts = offsets::list(cluster, &backed_up, EARLIEST).await.ok()?;
     // In the opposite order, a record appended between the queries would look like an open transaction.
     let ends = offsets::list(cluster, &backed_up, LATEST).await.ok()?;
     let stable_ends =
         offsets::list_readable(cluster, &backed_up, LATEST, Isolation::ReadCommitted).await.ok()?;
-    let logs = tiers.into_iter().filter_map(|(partition, tiers)| {
+    let logs = uploads.into_iter().filter_map(|(partition, uploaded_end)| {
         let start = *starts.get(&partition)?;
         Some(LogOffsets {
             start,
-            uploaded_end: tiers.store_end_offset.map_or(start, |end| end.max(start)),
+            uploaded_end: uploaded_end.map_or(start, |end| end.max(start)),
             stable_end: *stable_ends.get(&partition)?,
             end: *ends.get(&partition)?,
             partition,

@@ -81,6 +81,9 @@ pub(super) struct TopicRow {
     /// Whether the next backup will omit records of the newest one, as happens after backups are turned off.
     #[serde(skip)]
     is_leaving_backup: bool,
+    /// Whether any record was uploaded. Otherwise, `unsaved_for_ms` counts from the start of the uploads.
+    #[serde(skip)]
+    has_uploads: bool,
 }
 
 pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
@@ -208,6 +211,7 @@ impl TopicRow {
             unsaved_records: records,
             unsaved_for_ms: waited,
             is_leaving_backup,
+            has_uploads: topic.uploaded_ends.iter().flatten().any(|(end, _)| end.0 > 0),
         }
     }
 }
@@ -258,6 +262,7 @@ impl Report {
             let waited = match (row.unsaved_records, row.unsaved_for_ms) {
                 (Some(0), _) => "current".to_owned(),
                 (Some(_), None) => "never".to_owned(),
+                (Some(_), _) if !row.has_uploads => "never".to_owned(),
                 (None, _) => "unknown".to_owned(),
                 (_, waited) => format!("{} ago", span(waited)),
             };

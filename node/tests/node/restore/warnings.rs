@@ -1,5 +1,6 @@
 //! Commands name the records that they leave out of the backup, and the cluster that has taken the store.
 
+use super::omissions::at_now;
 use super::{Fixture, address, numbers};
 use crate::broker::client::{Client, batch_of};
 use crate::broker::harness::Broker;
@@ -140,6 +141,8 @@ async fn a_copy_and_a_deletion_name_the_records_behind_an_open_transaction() {
     fixture.run_ok(&address(&broker), PRODUCE);
 
     assert_output(run("restore URL --topic orders --as copy"), 1, &["lacks orders-0 (offsets 10 to 20)"]);
+    let recent = format!("restore URL --topic orders --as recent {}", at_now());
+    assert_output(fixture.run(&address(&broker), &recent), 1, &["the copy is incomplete"]);
     let loss = "no restore will bring back orders-0 (offsets 10 to 20)";
     assert_output(run("topic delete orders --dry-run"), 0, &[loss, "backup now", "txn abort"]);
     let preview: Value = serde_json::from_str(&run("topic delete orders --dry-run --json").1).unwrap();
@@ -148,6 +151,18 @@ async fn a_copy_and_a_deletion_name_the_records_behind_an_open_transaction() {
     assert_output(run("topic delete orders absent --if-exists"), 0, &[loss, "send them again"]);
     fixture.run_ok(&address(&broker), "restore URL --topic orders");
     assert_eq!(run("consume orders").1, numbers(0..10));
+}
+
+#[test]
+fn a_deletion_names_the_records_of_a_topic_that_was_never_uploaded() {
+    let fixture = Fixture::new();
+    let broker = fixture.broker("data").start();
+    for args in ["topic create orders --partitions 1 --config remote.log.copy.disable=true", PRODUCE] {
+        fixture.run_ok(&address(&broker), args);
+    }
+    let run = |args| fixture.run(&address(&broker), args);
+    assert_output(run("backup status"), 1, &["never"]);
+    assert_output(run("topic delete orders --dry-run"), 0, &["orders-0 (offsets 0 to 9)"]);
 }
 
 #[test]
