@@ -55,7 +55,8 @@ impl HistoryConflict {
         format!(
             "Start the controllers on their current disks, or stop them and {node}, and run `highwater cluster \
              recover-quorum --data-dir DIR` on {node}. Do not remove its metadata: outdated controllers can truncate \
-             its records. See docs/lost-metadata.md."
+             its records. If {node} has itself followed outdated controllers, see \"A node from a forked history\" \
+             instead. Both procedures are in docs/lost-metadata.md."
         )
     }
 
@@ -121,6 +122,16 @@ impl Quorum {
         }
     }
 
+    /// Records that an earlier process has refused a leader while `point` was its committed point.
+    pub const fn restore_refused_point(&mut self, point: HistoryPoint) {
+        self.refused_point = Some(point);
+    }
+
+    /// Returns the committed point at which this replica last refused a leader.
+    pub const fn refused_point(&self) -> Option<HistoryPoint> {
+        self.refused_point
+    }
+
     /// Identifies the records that this replica has seen committed, in this process or an earlier one.
     pub fn committed_point(&self) -> HistoryPoint {
         self.log.lineage.point_at(self.high_watermark.max(self.previously_committed))
@@ -182,8 +193,12 @@ impl Quorum {
     }
 
     /// Reports once that `replica` has seen records committed which the local log lacks.
+    ///
+    /// A replica that has committed nothing since it refused a leader reports nothing. The other history is then the one
+    /// that it has refused, and evidence on both sides would leave no node from which to recover the quorum.
     pub(super) fn observe_fork(&mut self, replica: ReplicaKey, out: &mut Outbox<QuorumEffect>) {
-        if self.forked_replicas.insert(replica) {
+        let has_refused_other_history = self.refused_point == Some(self.committed_point());
+        if !has_refused_other_history && self.forked_replicas.insert(replica) {
             let fork = ObservedFork { replica, local_tip: self.log.lineage.tip() };
             out.push(QuorumEffect::Log(QuorumEvent::ForkObserved(fork)));
         }
@@ -216,6 +231,7 @@ impl Quorum {
     fn refuse_leader(&mut self, now: Now, leader: BrokerId, out: &mut Outbox<QuorumEffect>) {
         let conflict = HistoryConflict { leader, epoch: self.epoch(), committed: self.committed_point().end };
         self.verified = None;
+        self.refused_point = Some(self.committed_point());
         if self.history_conflict.replace(conflict) != Some(conflict) {
             out.push(QuorumEffect::Log(QuorumEvent::HistoryRefused(conflict)));
         }

@@ -13,6 +13,10 @@ use crate::time::{Instant, Now};
 use crate::{guard, planted};
 use std::time::Duration;
 
+/// The number of pre-votes in which a new process yields to a voter that rejects it. Together they last about as long
+/// as that voter may wait before its own first campaign.
+pub(super) const CAUTIOUS_ROUNDS: u8 = 4;
+
 /// The state of a voter that knows of no leader.
 #[derive(Clone, Copy, Debug)]
 pub struct UnattachedState {
@@ -169,9 +173,24 @@ impl Quorum {
         self.request_votes(false, out);
     }
 
-    /// Abandons a pre-vote or election that this replica did not win by its deadline. The next attempt starts
-    /// after a short random delay, so that competing voters do not collide again.
-    pub(super) fn handle_election_timeout(&mut self, now: Now) {
+    /// Whether a pre-vote that has a majority still waits for the other voters. A new process cannot know whether its
+    /// disk was rolled back. Together with a lagging voter, it could outvote the only voter that has all committed
+    /// records, so it first lets that voter campaign.
+    fn awaits_all_voters(&self, election: &ElectionState) -> bool {
+        self.cautious_rounds_left > 0 && election.granted.len() < self.voters().len()
+    }
+
+    /// Ends a pre-vote or election at its deadline. A pre-vote that has only waited for silent voters succeeds.
+    /// Otherwise the next attempt starts after a short random delay, so that competing voters do not collide again.
+    pub(super) fn handle_election_timeout(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
+        if let QuorumRole::Prospective(election) = &self.role
+            && Self::is_elected(self.voters(), election.granted.len())
+        {
+            if election.rejected.is_empty() {
+                return self.become_candidate(now, out);
+            }
+            self.cautious_rounds_left = self.cautious_rounds_left.saturating_sub(1);
+        }
         let delay = self.random.duration_below(self.config.election_timeout / 4);
         self.role = self.leaderless_role(now.mono, delay);
     }
@@ -314,7 +333,10 @@ impl Quorum {
 
     pub(super) fn count_votes(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         match &self.role {
-            QuorumRole::Prospective(election) if Self::is_elected(self.voters(), election.granted.len()) => {
+            QuorumRole::Prospective(election)
+                if Self::is_elected(self.voters(), election.granted.len())
+                    && !self.awaits_all_voters(election) =>
+            {
                 self.become_candidate(now, out);
             }
             QuorumRole::Candidate(election) if Self::is_elected(self.voters(), election.granted.len()) => {
@@ -347,6 +369,7 @@ impl Quorum {
             records.push(ControlRecord::Voters(VoterSet::new(pinned)));
         }
         self.history_conflict = None;
+        self.cautious_rounds_left = 0;
         let (epoch, epoch_start) = (self.epoch(), self.log.end);
         self.role =
             QuorumRole::Leader(Box::new(QuorumLeaderState::new(epoch_start, granting.clone(), now.mono)));

@@ -155,6 +155,8 @@ pub struct Quorum {
     history_conflict: Option<HistoryConflict>,
     /// The last replica whose history this replica lacked as the leader, and the time of that fetch.
     last_unserved_history: Option<(BrokerId, Instant)>,
+    /// The committed point at which this replica last refused a leader, in this process or an earlier one.
+    refused_point: Option<HistoryPoint>,
     /// The replicas for which this process has reported an [`ObservedFork`].
     forked_replicas: SortedSet<ReplicaKey>,
     /// The random number that this process writes into the first batch of its terms.
@@ -170,6 +172,9 @@ pub struct Quorum {
     /// The previous leader, if this replica abandoned it after a fetch timeout without any sign that its
     /// process died. Cleared when this replica follows a leader again.
     silent_leader: Option<BrokerId>,
+    /// The number of pre-votes in which this process still yields to a voter that rejects it. Zero once it has known a
+    /// leader. See [`Self::awaits_all_voters`].
+    cautious_rounds_left: u8,
     /// The last time at which this replica was known to have all committed records. Initially the time at which
     /// the process started. It does not advance while the replica leads: `staleness` then uses the time at
     /// which a majority last fetched, and this field catches up to that time when the leadership ends.
@@ -227,12 +232,14 @@ impl Quorum {
             verified: None,
             history_conflict: None,
             last_unserved_history: None,
+            refused_point: None,
             forked_replicas: SortedSet::new(),
             term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),
             dead_peer: None,
             silent_leader: None,
+            cautious_rounds_left: election::CAUTIOUS_ROUNDS,
             up_to_date_at: now.mono,
             can_skip_vote_file: false,
             pending_voter_change: None,
@@ -570,7 +577,7 @@ impl Machine for Quorum {
             QuorumRole::Prospective(election) | QuorumRole::Candidate(election)
                 if election.deadline <= now.mono =>
             {
-                self.handle_election_timeout(now);
+                self.handle_election_timeout(now, out);
             }
             QuorumRole::Prospective(_) | QuorumRole::Candidate(_) => {}
             QuorumRole::Leader(_) => self.handle_leader_timeout(now, out),

@@ -110,6 +110,32 @@ fn an_isolated_voter_does_not_disrupt_the_leader_when_it_reconnects() {
 }
 
 #[test]
+fn restarted_voters_with_shorter_logs_let_the_voter_with_the_longest_log_lead() {
+    for seed in 0..20 {
+        let mut cluster = QuorumCluster::new(3, 0, seed);
+        cluster.run(SECOND * 5);
+        let longest = cluster.leader().expect("a leader is elected");
+        let others = Vec::from_iter((1..=3).filter(|id| *id != longest).map(BrokerId));
+        others.iter().for_each(|id| cluster.crash(*id, false));
+        assert!(cluster.propose(BrokerId(longest), 1));
+        cluster.settle();
+        cluster.crash(BrokerId(longest), false);
+        (1..=3).for_each(|id| cluster.restart(BrokerId(id)));
+        cluster.run(SECOND * 5);
+        assert_eq!(cluster.leader(), Some(longest), "seed {seed}");
+    }
+}
+
+#[test]
+fn restarted_voters_elect_a_leader_without_a_voter_that_is_down() {
+    let (mut cluster, down) = cluster_with_leader(3);
+    (1..=3).for_each(|id| cluster.crash(BrokerId(id), false));
+    (1..=3).filter(|id| *id != down).for_each(|id| cluster.restart(BrokerId(id)));
+    cluster.run(SECOND * 3);
+    assert!(cluster.leader().is_some());
+}
+
+#[test]
 fn a_leader_without_a_majority_resigns() {
     let (mut cluster, leader) = cluster_with_leader(3);
     for other in (1..=3).filter(|id| *id != leader) {

@@ -11,7 +11,8 @@
 //! file, which would double the cost of each commit. After a power loss, the node may therefore know only an
 //! older point: the last one that the kernel wrote back, or that of the vote file or the snapshot.
 //!
-//! The file `observed-fork` beside it has the same framing, and contains the latest [`ObservedFork`]. It is synced.
+//! Two synced files beside it have the same framing. `observed-fork` contains the latest [`ObservedFork`], and
+//! `refused-point` the committed point at which the node last refused a controller.
 
 use super::recovery::QuorumPaths;
 use super::state::ControllerState;
@@ -28,6 +29,7 @@ use std::io;
 
 const COMMITTED_POINT_FILE: &str = "committed-point";
 const OBSERVED_FORK_FILE: &str = "observed-fork";
+const REFUSED_POINT_FILE: &str = "refused-point";
 const FILE_BYTES_MAX: u64 = 512;
 
 const FORKED_HISTORY: &str = "this node followed wiped or rolled-back controllers, or the quorum was recovered from a \
@@ -43,6 +45,11 @@ pub(super) fn read_committed_point(paths: &QuorumPaths) -> Option<HistoryPoint> 
 /// Returns the stored evidence of another history, or `None` if the file is missing or damaged.
 pub(super) fn read_observed_fork(paths: &QuorumPaths) -> Option<ObservedFork> {
     read_checksummed(&*paths.disk.open(&paths.log_dir.join(OBSERVED_FORK_FILE), OpenMode::Read).ok()?)
+}
+
+/// Returns the point at which the node last refused a controller, or `None` if the file is missing or damaged.
+pub(super) fn read_refused_point(paths: &QuorumPaths) -> Option<HistoryPoint> {
+    read_checksummed(&*paths.disk.open(&paths.log_dir.join(REFUSED_POINT_FILE), OpenMode::Read).ok()?)
 }
 
 fn read_checksummed<T: DeserializeOwned>(file: &dyn DiskFile) -> Option<T> {
@@ -73,8 +80,14 @@ impl ControllerCell {
     /// without the quorum's lock.
     pub(super) fn report_history_conflict(&self, events: &[QuorumEvent]) {
         for event in events {
-            if let QuorumEvent::ForkObserved(fork) = event {
-                self.queue_observed_fork(*fork);
+            match event {
+                QuorumEvent::ForkObserved(fork) => self.queue_fork_evidence(OBSERVED_FORK_FILE, fork),
+                QuorumEvent::HistoryRefused(_) => {
+                    if let Some(Some(point)) = self.inspect(|quorum, _| quorum.refused_point()) {
+                        self.queue_fork_evidence(REFUSED_POINT_FILE, &point);
+                    }
+                }
+                _ => {}
             }
         }
         let peer = events.iter().find_map(|event| match event {
@@ -89,11 +102,11 @@ impl ControllerCell {
         }
     }
 
-    fn queue_observed_fork(&self, fork: ObservedFork) {
+    fn queue_fork_evidence(&self, file_name: &'static str, evidence: &impl Serialize) {
         let Some(paths) = self.paths() else { return };
+        let bytes = encode_checksummed(evidence);
         self.shell.jobs.submit(move || {
-            let path = paths.log_dir.join(OBSERVED_FORK_FILE);
-            if let Err(error) = replace_file(&*paths.disk, &path, &encode_checksummed(&fork)) {
+            if let Err(error) = replace_file(&*paths.disk, &paths.log_dir.join(file_name), &bytes) {
                 tracing::warn!(%error, "failed to store that another node has different metadata");
             }
         });

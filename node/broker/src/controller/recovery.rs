@@ -121,6 +121,9 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
     {
         quorum.restore_committed_point(point);
     }
+    if let Some(point) = continuity::read_refused_point(&paths) {
+        quorum.restore_refused_point(point);
+    }
     let known_committed = if quorum.is_sole_voter() { log.end() } else { committed.min(log.end()) };
     let files = MetadataFiles {
         log,

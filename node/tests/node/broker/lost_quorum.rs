@@ -333,6 +333,8 @@ fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_dire
     let original = cluster.serve(3).spawn();
     let has_observed_fork = |id| cluster.dir(id).join("__cluster_metadata-0/observed-fork").exists();
     Retry::within(TEST_TIMEOUT).run(|| ensure([1, 2].into_iter().all(has_observed_fork), || original.log()));
+    let refused_point = cluster.dir(3).join("__cluster_metadata-0/refused-point");
+    Retry::within(TEST_TIMEOUT).run(|| ensure(refused_point.exists(), || original.log()));
     original.kill();
     forked.into_iter().for_each(Broker::kill);
     for id in [1, 2] {
