@@ -31,7 +31,8 @@ pub struct ElectionEvidence {
     pub absent_copy: Option<AbsentCopy>,
     /// The unverified replicas whose data directories are known to be [rolled back](MetadataImage::is_rollback).
     pub outdated: Vec<BrokerId>,
-    /// The leader epoch of the latest election whose winner may have lacked committed records.
+    /// The leader epoch of the latest election whose winner may have lacked committed records, or of the latest
+    /// return of a replica with an older data directory.
     pub unclean_epoch: Option<LeaderEpoch>,
 }
 
@@ -103,6 +104,13 @@ impl MetadataImage {
             .is_some_and(|before| before.directory_id == *directory_id && before.incarnation != *incarnation);
         let epochs = persisted_epoch_of(incarnation).zip(self.last_active_epoch(broker));
         is_restart && epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0))
+    }
+
+    /// Returns the number of leaderless partitions whose only replica is on `broker`, and is outdated.
+    pub fn count_outdated_sole_replicas(&self, broker: BrokerId) -> usize {
+        let outdated = self.evidence.iter().filter(|(_, evidence)| evidence.outdated.contains(&broker));
+        let states = outdated.filter_map(|(partition, _)| self.partition(*partition));
+        states.filter(|state| state.leader.is_none() && state.replicas.len() == 1).count()
     }
 
     /// Returns the other replicas that are offline in the leaderless partitions in which `broker` is outdated.

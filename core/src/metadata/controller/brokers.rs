@@ -8,7 +8,7 @@
 use super::absent_copies::plan_directory_change;
 use super::changes::{BrokerAvailability, DRAINED_SETTING};
 use super::election::BrokerDataLoss;
-use super::log_ends::mark_unverified;
+use super::log_ends::{mark_unverified, protect_outdated_logs};
 use super::{Controller, Plan, PlanContext};
 use crate::ids::{BrokerEpoch, BrokerId, ProducerId};
 use crate::metadata::UNCLEAN_START;
@@ -192,6 +192,9 @@ impl Controller {
         if is_unclean_start || data_loss.is_some() {
             let is_outdated = self.latest.is_rollback(*id, &registration.incarnation, &request.directory_id);
             records.extend(mark_unverified(&self.latest.replayed(records.iter()), *id, is_outdated));
+            if is_outdated {
+                records.extend(protect_outdated_logs(&self.latest.replayed(records.iter()), *id));
+            }
         }
     }
 

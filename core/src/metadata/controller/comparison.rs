@@ -8,7 +8,7 @@
 //! The wait for offline replicas ends after `highwater.election.wait.ms`, or when an operator requests an unclean
 //! election. The brokers measure that time, so a change of controller does not restart it.
 //! If the eligible replicas are known to be rolled back, the time limit applies only where unclean elections are
-//! allowed.
+//! allowed. A rolled-back sole replica leads only after an unclean election.
 
 use super::election::ElectionMode;
 use crate::guard;
@@ -69,7 +69,9 @@ impl<'a> LogComparison<'a> {
             |id: &BrokerId| guard!(EligibleLogVerified, !self.image.is_outdated(self.partition, *id));
         let has_time_limit = is_unclean_allowed || eligible.iter().any(may_be_complete);
         let has_timed_out = has_time_limit && self.has_any_waited(eligible);
-        if (awaits_offline || self.awaits_reports()) && !has_timed_out {
+        // The newer directory may still exist, and new records would reuse its offsets.
+        let awaits_order = self.state.replicas.len() == 1 && !has_time_limit && mode != ElectionMode::Unclean;
+        if (awaits_order || awaits_offline || self.awaits_reports()) && !has_timed_out {
             return None;
         }
         let Some((best, best_log)) = LogSummary::longest(self.logs(eligible)) else {

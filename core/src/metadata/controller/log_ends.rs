@@ -70,13 +70,14 @@ impl Controller {
 }
 
 /// Returns the records that mark `broker` as unverified, and possibly as outdated, in every ELR of `image` that
-/// contains it. A sole replica needs no mark, because there is nothing to compare it with.
+/// contains it. A sole replica is marked only if it is outdated, because there is nothing to compare it with.
 pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId, is_outdated: bool) -> Vec<Record> {
     let mut records = Vec::new();
     for topic in image.topics() {
         for (index, state) in topic.partitions.iter() {
             let partition = topic_partition(topic.id, index.0);
-            if !state.elr.contains(&broker) || state.replicas.len() == 1 {
+            let needs_mark = state.elr.contains(&broker) && (is_outdated || state.replicas.len() > 1);
+            if !needs_mark {
                 continue;
             }
             let becomes_unverified = !image.is_unverified(partition, broker);
@@ -85,6 +86,23 @@ pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId, is_outdat
                 let mut evidence = image.election_evidence(partition);
                 evidence.unverified.extend(becomes_unverified.then_some(broker));
                 evidence.outdated.extend(becomes_outdated.then_some(broker));
+                records.push(Record::ElectionEvidence { partition, evidence });
+            }
+        }
+    }
+    records
+}
+
+/// Returns the records that make `broker` keep whatever it truncates from the older copy of its data directory. A
+/// clone of that directory may have stood in for it, and led without records that only this copy has.
+pub(super) fn protect_outdated_logs(image: &MetadataImage, broker: BrokerId) -> Vec<Record> {
+    let mut records = Vec::new();
+    for topic in image.topics() {
+        for (index, state) in topic.partitions.iter() {
+            if state.replicas.len() > 1 && state.replicas.contains(&broker) {
+                let partition = topic_partition(topic.id, index.0);
+                let mut evidence = image.election_evidence(partition);
+                evidence.unclean_epoch = Some(state.leader_epoch);
                 records.push(Record::ElectionEvidence { partition, evidence });
             }
         }

@@ -395,6 +395,44 @@ fn a_killed_sole_replica_leads_immediately() {
     assert_eq!(cluster.leader(), Some(1));
 }
 
+/// Runs broker 1 a second time, and then starts it on a copy of its data directory from the first run.
+fn roll_back_broker_1(replicas: &[i32]) -> ClusterHarness {
+    let mut cluster = ClusterHarness::new(2, &[]);
+    cluster.harness.create_one(assigned("t", &[(0, replicas)]));
+    let first_epoch = cluster.epoch(1);
+    cluster.register(1, 2, PreviousShutdown::Clean, false).unwrap();
+    cluster.send_heartbeat(1).unwrap();
+    let mut attempt = cluster.registration(1, 3, PreviousShutdown::Unclean);
+    attempt.incarnation = incarnation(Some(first_epoch), [3; 8]);
+    let plan = cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
+    cluster.harness.commit(plan).unwrap();
+    cluster.send_heartbeat(1).unwrap();
+    cluster
+}
+
+#[test]
+fn a_rolled_back_sole_replica_leads_only_after_an_unclean_election() {
+    let mut cluster = roll_back_broker_1(&[1]);
+    cluster.return_with(1, log(&[(0, 0)], 10));
+    cluster.finish_waiting(1);
+    assert_eq!(cluster.leader(), None);
+    assert_eq!(cluster.harness.image().count_outdated_sole_replicas(BrokerId(1)), 1);
+    assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+    assert_eq!(cluster.leader(), Some(1));
+
+    let mut cluster = roll_back_broker_1(&[1]);
+    cluster.harness.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn a_rolled_back_follower_keeps_what_it_truncates_from_earlier_epochs() {
+    let cluster = roll_back_broker_1(&[1, 2]);
+    let image = cluster.harness.image();
+    assert_eq!(cluster.leader(), Some(2));
+    assert_eq!(image.unclean_epoch(PARTITION), Some(image.partition(PARTITION).unwrap().leader_epoch));
+}
+
 #[test]
 fn below_level_8_elections_compare_nothing() {
     let mut cluster = ClusterHarness::offline();

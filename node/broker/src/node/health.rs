@@ -81,7 +81,18 @@ impl Node {
     }
 
     fn rollback_finding(&self) -> Option<NodeFinding> {
-        let awaited = self.image().replicas_awaited_by(self.id());
+        let image = self.image();
+        let awaited = image.replicas_awaited_by(self.id());
+        let sole_replicas = image.count_outdated_sole_replicas(self.id());
+        if awaited.is_empty() && sole_replicas > 0 {
+            let problem = format!(
+                "it has started on an older copy of its data directory, so {sole_replicas} of its partitions, which \
+                 have no other replica, stay without a leader"
+            );
+            let remedy = "If the newer directory still exists, restart the node on it. Then run `highwater cluster \
+                          elect --all --unclean --execute`, which continues from the records that the node has.";
+            return Some(NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy));
+        }
         (!awaited.is_empty()).then(|| {
             let problem = "it has started on an older copy of its data directory, so partitions stay without a leader \
                            until their other replicas return";

@@ -152,7 +152,7 @@ impl BrokerRegistrar {
         }
         if self.controller.is_active() && self.controller.should_log(committed) {
             report::log_failures(committed);
-            report::log_rollbacks(before, committed, &self.counters);
+            report::log_rollbacks(before, committed);
             report::log_elections(before, committed, &self.counters);
         }
     }

@@ -40,7 +40,7 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
                 partition = index,
                 leader = ?after.leader.map(|leader| leader.0),
                 "unclean election: the last complete replica was rolled back, so the records that only its newer data \
-                 directory had are lost"
+                 directory had may be lost"
             );
             elected += 1;
             continue;
@@ -76,22 +76,18 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
     }
 }
 
-/// Warns about each broker that registers in `committed` with an older copy of its data directory. Counts an unclean
-/// election for each partition of which that broker has the only replica.
-pub(super) fn log_rollbacks(before: &MetadataImage, committed: &CommittedMetadata, counters: &NodeCounters) {
+/// Warns about each broker that registers in `committed` with an older copy of its data directory.
+pub(super) fn log_rollbacks(before: &MetadataImage, committed: &CommittedMetadata) {
     for record in &committed.records {
         if let Record::RegisterBroker { id, registration } = record
             && before.is_rollback(*id, &registration.incarnation, &registration.directory_id)
         {
-            let partitions = before.topics().flat_map(|topic| topic.partitions.values());
-            let unreplicated = partitions.filter(|state| state.replicas == [*id]).count();
-            counters.unclean_elections.fetch_add(unreplicated as u64, Relaxed);
             tracing::warn!(
                 broker = id.0,
-                unreplicated,
+                unreplicated = committed.image.count_outdated_sole_replicas(*id),
                 "a broker has started on an older copy of its data directory. Its partitions without another replica \
-                 have lost the records that were written since, and reuse their offsets. See \"A data directory that \
-                 was rolled back\" in docs/guarantees.md"
+                 may lack records, and wait for an unclean election. See \"A data directory that was rolled back\" in \
+                 docs/guarantees.md"
             );
         }
     }

@@ -230,8 +230,17 @@ fn a_rollback_of_the_last_complete_replica_counts_as_an_unclean_election() {
     for index in [1, 2] {
         cluster.nodes[index] = Some(commands[index].start());
     }
-    Retry::within(TEST_TIMEOUT).run(|| {
-        let (_, metrics) = controller.admin_get("/metrics");
-        ensure(metrics.contains("highwater_unclean_elections_total 2\n"), || controller.log())
-    });
+    let wait_for_unclean_elections = |count: u32| {
+        Retry::within(TEST_TIMEOUT).run(|| {
+            let (_, metrics) = controller.admin_get("/metrics");
+            ensure(metrics.contains(&format!("highwater_unclean_elections_total {count}\n")), || {
+                controller.log()
+            })
+        });
+    };
+    wait_for_unclean_elections(1);
+    let nodes = cluster.run(&["cluster", "nodes"], "");
+    assert!(nodes.contains("1 of its partitions, which have no other replica, stay without"), "{nodes}");
+    cluster.run(&["cluster", "elect", "--all", "--unclean", "--execute"], "");
+    wait_for_unclean_elections(2);
 }

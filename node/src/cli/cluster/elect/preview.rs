@@ -76,8 +76,9 @@ pub(super) async fn add_log_ends(
     let nodes = Vec::from_iter(outdated.iter().map(|id| format!("node {id}"))).join(" and ");
     Ok((!outdated.is_empty()).then(|| {
         format!(
-            "{nodes} had all records, but then started on an older copy of the data directory. Start the replicas \
-             whose ends are unknown: the controller then compares the logs and elects a leader"
+            "{nodes} had all records, but then started on an older copy of the data directory. If the newer \
+             directory still exists, restart the node on it. Also start any replicas whose ends are unknown: the \
+             controller then compares the logs and elects a leader"
         )
     }))
 }
