@@ -151,8 +151,9 @@ impl MirrorFinding {
     /// Returns this finding as it applies once all its topics are writable, when nothing is left to decide.
     pub fn after_promotion(mut self) -> Self {
         if self.is_uncopied_registry() {
-            self.text
-                .push_str(" After the last promotion, use `highwater schema import --from URL` instead.");
+            self.text.push_str(
+                " After the last promotion, use `highwater schema import --from URL --merge` instead.",
+            );
         }
         self.without_decision()
     }

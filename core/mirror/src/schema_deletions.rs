@@ -77,7 +77,8 @@ pub fn deleted_subjects_finding(subjects: &[String]) -> Option<MirrorFinding> {
     (!subjects.is_empty()).then(|| {
         let text = format!(
             "These subjects are deleted here but not at the source, and the producers of a copied topic may need them: \
-             {}. `highwater schema import --from URL` copies them again.",
+             {}. Register their schemas here again. `highwater schema import --from URL` does that too, but it also \
+             applies the source's deletions and compatibility levels to the subjects of promoted topics.",
             format_name_list(subjects)
         );
         MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)

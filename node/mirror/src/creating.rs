@@ -106,7 +106,7 @@ impl MirrorService {
         {
             return Err(MirrorRejection::invalid(format!(
                 "Nothing is changed, because a mirror copies no schemas once all its topics are writable. \
-                 `highwater schema import --from {url}` copies them."
+                 `highwater schema import --from {url} --merge` copies them."
             )));
         }
         Ok((catalog, self.narrowing_notes(image, name, &selection)))

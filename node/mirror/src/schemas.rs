@@ -221,7 +221,7 @@ impl MirrorService {
 fn copy_ended_finding(url: &str) -> MirrorFinding {
     let sentence = format!(
         "Schemas are no longer copied or compared, because all topics are writable here. If the source has \
-         registered more since then, `highwater schema import --from {url}` imports them."
+         registered more since then, `highwater schema import --from {url} --merge` imports them."
     );
     MirrorFinding::new(FindingVerdict::Note, sentence)
 }
