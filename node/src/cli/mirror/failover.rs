@@ -20,6 +20,9 @@ use highwater_operations::CliError;
 use highwater_operations::mirrors::promoted_end;
 use serde::Serialize;
 
+const STALE_WHILE_PAUSED: &str = "The mirror was paused, so its ACLs, settings and offsets date from the pause. Grants that \
+    the source has revoked since are still in force here: check `highwater acl list`.";
+
 /// Flags of `highwater mirror failover`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -97,6 +100,7 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
         before.details.findings.is_none() || (scope.topics.is_empty() && !before.notes.contains(note))
     };
     found.notes.extend(status.notes.iter().filter(is_unreported).cloned());
+    found.notes.extend(before.mirror.is_paused.then(|| STALE_WHILE_PAUSED.to_owned()));
     found.notes.extend(damaged_copies(&before));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));

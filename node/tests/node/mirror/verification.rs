@@ -292,6 +292,16 @@ fn failover_does_not_advise_a_failover() {
 }
 
 #[test]
+fn a_failover_of_a_paused_mirror_says_that_the_acls_are_stale() {
+    let (source, target) = (start_broker(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders");
+    new.mirror(&old);
+    new.run_ok("mirror pause old");
+    new.assert_output("mirror failover old", 0, "date from the pause");
+}
+
+#[test]
 fn wait_fails_while_the_offsets_of_a_group_cannot_be_read() {
     let (source, target) = (start_with_acls(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
