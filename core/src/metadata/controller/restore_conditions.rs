@@ -111,7 +111,7 @@ impl Controller {
             }
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
-        comparison.notes.extend(blocking);
+        comparison.notes.extend(blocking.into_iter().map(|weakness| format!("Warning: {weakness}")));
         Ok(comparison)
     }
 }

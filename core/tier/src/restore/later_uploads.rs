@@ -8,7 +8,7 @@ use crate::names::{ObjectKind, ObjectName, TOPICS_PREFIX, partition_prefix, spli
 use crate::parallel;
 use crate::store::{Store, StoreError, list_parsed};
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::Timestamp;
 
@@ -40,14 +40,14 @@ impl PartitionObjectReader<'_> {
     }
 }
 
-/// Returns the earliest time after `backup` that includes all records which were uploaded after it in `generations`, or
-/// `None` if there are none. Searches only the topic `topic_id` if there is one. Downloads no chunks.
-pub(super) async fn find_end_of_uploads(
+/// Returns the topics with records that were uploaded after `backup` in `generations`, each with the earliest time after
+/// the backup that includes them all. Searches only the topic `topic_id` if there is one. Downloads no chunks.
+pub(super) async fn find_ends_of_uploads(
     store: &dyn Store,
     backup: &MetadataBackup,
     generations: &SortedSet<u32>,
     topic_id: Option<TopicId>,
-) -> Result<Option<Timestamp>, StoreError> {
+) -> Result<SortedMap<TopicId, Timestamp>, StoreError> {
     let mut searches = Vec::new();
     for topic in backup.image.topics().filter(|topic| topic_id.is_none_or(|id| id == topic.id)) {
         for partition in partitions_of(topic) {
@@ -60,8 +60,14 @@ pub(super) async fn find_end_of_uploads(
             )));
         }
     }
-    let newest = parallel::try_join_all(parallel::SMALL_OBJECTS, searches).await?.into_iter().flatten().max();
-    Ok(newest.map(|newest| newest.max(Timestamp(backup.name.time.0.saturating_add(1)))))
+    let after_backup = Timestamp(backup.name.time.0.saturating_add(1));
+    let mut ends = SortedMap::new();
+    for (id, newest) in parallel::try_join_all(parallel::SMALL_OBJECTS, searches).await?.into_iter().flatten()
+    {
+        let end = ends.entry(id).or_insert(after_backup);
+        *end = newest.max(*end);
+    }
+    Ok(ends)
 }
 
 /// Returns the topics that were created after `backup`, and have uploaded records in `generations`.
@@ -95,7 +101,7 @@ async fn newest_later_timestamp(
     generations: &SortedSet<u32>,
     topic: &str,
     partition: TopicPartition,
-) -> Result<Option<Timestamp>, StoreError> {
+) -> Result<Option<(TopicId, Timestamp)>, StoreError> {
     let no_objects = RepairObjects::new();
     let progress = RestoreProgress::default();
     let mut reader = PartitionObjectReader::new(store, &no_objects, &progress, topic, partition);
@@ -108,5 +114,5 @@ async fn newest_later_timestamp(
         let later = manifest.entries.iter().filter(|entry| entry.end > saved.end);
         newest = newest.max(later.map(|entry| entry.max_timestamp).max());
     }
-    Ok(newest)
+    Ok(newest.map(|newest| (partition.topic_id, newest)))
 }

@@ -4,6 +4,7 @@ use super::report::Outcome;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::REMOTE_STORAGE;
 use highwater_core::coordinator::schemas::HELPER_SUBJECT_PREFIX;
+use highwater_core::metadata::{ConfigResource, Record};
 use highwater_core::security::{Acl, PatternType};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
@@ -110,6 +111,7 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     }
     notes.extend(note_on_relocated_versions(plan));
     notes.extend(note_on_replaced_topic(plan));
+    notes.extend(note_on_disabled_backups(plan));
     notes.extend(plan.branches_ahead.iter().map(note_on_branch_ahead));
     let requirement = retry_requirement(selection);
     for expired in &plan.expired_records {
@@ -220,15 +222,32 @@ fn note_on_replaced_topic(plan: &RestorePlan) -> Option<String> {
     ))
 }
 
-fn note_on_branch_ahead(BranchAhead { branch, backup, topics }: &BranchAhead) -> String {
+fn note_on_branch_ahead(BranchAhead { branch, time, topics }: &BranchAhead) -> String {
     format!(
-        "Warning: the newest backup of branch {branch} has topics or records that this restore may lack: {}. They are \
+        "Warning: branch {branch} has topics or records that this restore may lack: {}. They are \
          deleted after highwater.tiering.delete.delay.ms (one day by default). Until then, `highwater restore URL \
-         --branch {branch} --at {} --topic TOPIC --as NEW` copies a topic into the restored cluster. That backup's \
+         --branch {branch} --at {} --topic TOPIC --as NEW` copies a topic into the restored cluster. That branch's \
          group offsets do not come back, so set them with `highwater group reset-offsets` before consumers start.",
         topics.join(", "),
-        datetime::format(backup.time)
+        datetime::format(*time)
     )
+}
+
+/// Warns if the restored settings turn backups off, which overrides the configuration files of the new nodes.
+fn note_on_disabled_backups(plan: &RestorePlan) -> Option<String> {
+    let turns_backups_off = |record: &Record| match record {
+        Record::Config { resource: ConfigResource::BrokerDefault, name, value } => {
+            name == "highwater.tiering.backup"
+                && value.as_deref().is_some_and(|it| it.eq_ignore_ascii_case("false"))
+        }
+        _ => false,
+    };
+    plan.restoration.records.iter().any(turns_backups_off).then(|| {
+        "Warning: backups were turned off in the old cluster, so this backup has the records of tiered topics only. \
+         Earlier backups may have the others: `highwater backup list URL --all` shows the times for --at. Backups stay \
+         off until you run `highwater config set highwater.tiering.backup=true`."
+            .to_owned()
+    })
 }
 
 pub(super) const SKIPPED_SCHEMAS: &str = "Warning: the topic's schemas were skipped. If its records carry schema ids, \

@@ -95,18 +95,20 @@ impl Fixture {
         );
     }
 
-    /// Waits until a dry run of the restore reaches, for each topic, the given sum of end offsets. Returns its report.
+    /// Waits until the newest backup has, for each topic, the given sum of end offsets. Returns the dry run's report.
     #[track_caller]
     fn wait_for_backup(&self, ends: &[(&str, i64)]) -> Value {
         Retry::within(TEST_TIMEOUT).interval_ms(100).run(|| {
             let (_, stdout, stderr) = self.run("127.0.0.1:1", "restore URL --dry-run --json");
             let report: Value = serde_json::from_str(&stdout).unwrap_or_default();
-            let end_of = |topic: &str| -> i64 {
-                let partitions = report["partitions"].as_array().into_iter().flatten();
-                partitions
-                    .filter(|row| row["topic"] == topic)
-                    .filter_map(|row| row["end_offset"].as_i64())
-                    .sum()
+            let sum = |table: &str, topic: &str, column: &str| -> i64 {
+                let rows = report[table].as_array().into_iter().flatten();
+                rows.filter(|row| row["topic"] == topic).filter_map(|row| row[column].as_i64()).sum()
+            };
+            let end_of = |topic: &str| {
+                let later_uploads =
+                    sum("cuts", topic, "end_offset") - sum("cuts", topic, "backup_end_offset");
+                sum("partitions", topic, "end_offset") - later_uploads
             };
             if report.is_object() && ends.iter().all(|(topic, end)| end_of(topic) >= *end) {
                 return Ok(report);

@@ -65,6 +65,50 @@ fn a_restore_includes_the_uploads_after_the_newest_backup() {
 }
 
 #[test]
+fn a_restore_that_leaves_out_the_last_uploads_starts_a_branch_and_names_them() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let backups = fixture.objects_named("/metadata/");
+    let too_early = at_now();
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    old.kill();
+    for later in fixture.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
+        std::fs::remove_file(later).unwrap();
+    }
+
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    let report = fixture.run_ok(&bootstrap, &format!("restore URL --force {too_early}"));
+    assert_line(&report, &["starts branch 1"]);
+    assert_line(&report, &["branch 0 has topics or records", "orders"]);
+    fixture.run_ok(&bootstrap, "backup now");
+    let rescue =
+        report.split('`').find_map(|part| part.strip_prefix("highwater restore URL --branch")).unwrap();
+    let rescue = rescue.replace("TOPIC", "orders").replace("NEW", "printed");
+    fixture.run_ok(&bootstrap, &format!("restore URL --branch{rescue}"));
+    fixture.run_ok(&bootstrap, "restore URL --branch 0 --topic orders --as plain");
+    for topic in ["printed", "plain"] {
+        assert_eq!(
+            fixture.run_ok(&bootstrap, &format!("consume {topic}")),
+            numbers(0..10).repeat(2),
+            "{topic}"
+        );
+    }
+}
+
+#[test]
+fn a_restore_warns_that_backups_were_turned_off() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    fixture.run_ok(&address(&old), "config set highwater.tiering.backup=false");
+    // The command fails because of the unsaved topic, but it writes a backup.
+    fixture.run(&address(&old), "backup now");
+    assert_line(&fixture.run_ok("", "restore URL --dry-run"), &["Warning: backups were turned off"]);
+}
+
+#[test]
 fn a_restore_to_a_time_has_the_denials_of_the_next_backup() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");

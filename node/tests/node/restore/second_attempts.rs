@@ -300,7 +300,7 @@ fn a_copy_returns_to_its_name_with_the_acl_changes_made_there() {
     let id = fixture.run_ok(&bootstrap, "topic describe copy --json");
     let id = &serde_json::from_str::<serde_json::Value>(&id).unwrap()["topics"][0]["id"];
     let restore = format!("restore URL --topic copy --as orders --topic-id {}", id.as_str().unwrap());
-    fixture.assert_fails(&bootstrap, &restore, "User:bob");
+    fixture.assert_fails(&bootstrap, &format!("{restore} --restore-removed-denials"), "User:bob");
     fixture.run_ok(&bootstrap, "acl remove -u bob -t copy");
     fixture.assert_fails(&bootstrap, &restore, "User:eve");
     fixture.run_ok(&bootstrap, &format!("{restore} --restore-removed-denials"));

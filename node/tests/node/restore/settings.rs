@@ -87,7 +87,7 @@ fn a_restore_to_a_time_explains_what_is_newer_than_its_backup() {
 
     let report = fixture.run_ok("", &dry_run);
     assert_line(&report, &["EMPTY: orders", "a later time"]);
-    assert_line(&report, &["newest backup of branch 0", "orders, trips"]);
+    assert_line(&report, &["branch 0 has topics or records", "orders, trips"]);
     assert_line(&fixture.run_ok("", &format!("{dry_run} --topic rides")), &["from its first backup"]);
 }
 

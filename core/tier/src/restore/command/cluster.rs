@@ -63,7 +63,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if self.params.is_read_only {
             plan.offset_new_schema_ids(identity.mark);
         }
-        let leaves_other_branches = !selection.is_newest || !selection.other_branches.is_empty();
+        let leaves_other_branches =
+            !selection.is_newest || selection.omits_uploads || !selection.other_branches.is_empty();
         if leaves_other_branches && !self.params.is_read_only {
             self.keep_delete_delay(home, &mut plan.restoration.records).await?;
         }

@@ -4,7 +4,7 @@ use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, 
 use crate::backup::BackupName;
 use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
 use crate::relocation::StoreMove;
-use crate::restore::later_uploads::find_end_of_uploads;
+use crate::restore::later_uploads::find_ends_of_uploads;
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::ExistingTopic;
@@ -24,6 +24,9 @@ pub struct Selection {
     pub point: Option<PointInTime>,
     /// Whether the operator gave no time, and `point` is the time of the last record that was uploaded after the backup.
     pub is_end_of_store: bool,
+    /// Whether the operator's time leaves out records that were uploaded after the newest backup of the branch. Only the
+    /// restore of a cluster determines this.
+    pub omits_uploads: bool,
     /// The original's id, for the restore of a topic.
     pub topic_id: Option<TopicId>,
     /// Whether that original still exists.
@@ -38,7 +41,7 @@ pub struct Selection {
 impl Selection {
     /// Whether a cluster that is restored by `plan` lacks something that the branch has, and so starts a new branch.
     pub const fn starts_branch(&self, plan: &RestorePlan) -> bool {
-        !self.is_newest || !plan.damage.is_empty()
+        !self.is_newest || self.omits_uploads || !plan.damage.is_empty()
     }
 
     /// Whether this is the branch of the target cluster's `generation`. Branches and clones share topic ids, so an id
@@ -136,28 +139,34 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let mut selection =
             Selection { topic_id: summary.topic_id, presence, has_moved, is_foreign, ..selection };
         // The cluster backs up a live original for this restore, so any later upload has only newer records.
-        let is_just_saved = presence == TopicPresence::Exists && !self.params.is_read_only;
-        if self.params.at.is_none() && !is_just_saved {
-            Box::pin(self.extend_to_end_of_store(&mut selection, &history, branches[index])).await?;
+        let is_just_saved = presence == TopicPresence::Exists
+            && !self.params.is_read_only
+            && selection.is_on_branch_of(options.generation);
+        match self.params.at {
+            None if is_just_saved => {}
+            None => {
+                if let Some(end) = Box::pin(self.find_end_of_store(&selection)).await? {
+                    let backup = selection.selected.backup.name;
+                    selection.point = Some(self.point_after(&history, branches[index], backup, end).await?);
+                    selection.is_end_of_store = true;
+                }
+            }
+            Some(at) if selection.is_newest && selection.topic_id.is_none() => {
+                let end = Box::pin(self.find_end_of_store(&selection)).await?;
+                selection.omits_uploads = end.is_some_and(|end| end > at);
+            }
+            Some(_) => {}
         }
         Ok(selection)
     }
 
-    /// Adds the records that were uploaded after the selected backup, as they are before a crash.
-    async fn extend_to_end_of_store(
-        &self,
-        selection: &mut Selection,
-        history: &History,
-        branch: &Branch,
-    ) -> Result<(), RestoreError> {
+    /// Returns the time of the last record that was uploaded after the selected backup, as some are before a crash.
+    async fn find_end_of_store(&self, selection: &Selection) -> Result<Option<Timestamp>, RestoreError> {
         let backup = &selection.selected.backup;
-        let generations = history.generations_from(branch.id, backup.name);
-        let search = find_end_of_uploads(&*self.source.store, backup, &generations, selection.topic_id);
-        if let Some(end) = self.request(self.source, "searching for later uploads", search).await? {
-            selection.point = Some(self.point_after(history, branch, backup.name, end).await?);
-            selection.is_end_of_store = true;
-        }
-        Ok(())
+        let generations = selection.history.generations_from(selection.branch, backup.name);
+        let search = find_ends_of_uploads(&*self.source.store, backup, &generations, selection.topic_id);
+        let ends = self.request(self.source, "searching for later uploads", search).await?;
+        Ok(ends.into_values().max())
     }
 
     /// Rejects a request for a state that the cluster reached after it had moved to another store. Otherwise,
@@ -217,6 +226,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 .collect(),
             point,
             is_end_of_store: false,
+            omits_uploads: false,
             topic_id: None,
             presence: TopicPresence::Unknown,
             history: history.clone(),

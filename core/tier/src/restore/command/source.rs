@@ -141,7 +141,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 plan.recover_replication(&backup.image, &earlier.details.replication);
             }
             if !self.params.is_read_only {
-                let search = Box::pin(find_branches_ahead(store, &selection.history, backup.name, &plan));
+                let search = Box::pin(find_branches_ahead(store, &selection.history, selection, &plan));
                 plan.branches_ahead = self.read_source(search).await?;
             }
             let changes = &mut plan.acl_changes;
@@ -190,6 +190,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let is_last = selection.point.as_ref().map_or(self.params.at.is_none(), |point| point.next.is_none());
         if is_last && selection.topic_id.is_none() {
             plan.unsaved_topics = find_unsaved_topics(store, backup, &generations).await?;
+            // The registry's topic has a fixed id, and a restore brings it back without a backup.
+            plan.unsaved_topics.retain(|id| plan.partitions.iter().all(|end| end.partition.topic_id != *id));
         }
         Ok(())
     }
