@@ -48,7 +48,9 @@ impl SyncDraft<'_> {
                 && let Some(finding) = self.opening_grant_finding(acl, source_acls, topics, access)
             {
                 self.findings.push(finding);
-            } else if is_new_grant && let Some(finding) = self.regrant_finding(acl, topics) {
+            } else if is_new_grant
+                && let Some(finding) = self.regrant_finding(acl, source_acls, topics, access)
+            {
                 self.findings.push(finding);
             } else {
                 admitted.insert(acl.clone());
@@ -94,13 +96,27 @@ impl SyncDraft<'_> {
         })
     }
 
-    /// Returns a finding if `grant`, on a resource other than topics, would give back access that an operator has
-    /// revoked since a promotion.
-    fn regrant_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
-        if grant.resource_type == ResourceType::Topic || topics.owner(grant) != AclOwner::Shared {
+    /// Returns a finding if `grant` would give back access that an operator has revoked. Promoted topics are left to
+    /// `opening_grant_finding`.
+    fn regrant_finding(
+        &self,
+        grant: &Acl,
+        source_acls: &SortedSet<Acl>,
+        topics: &TargetTopics,
+        access: &AccessComparison<'_>,
+    ) -> Option<MirrorFinding> {
+        if topics.should_follow_after_failover() {
             return None;
         }
-        let revoked = self.revoked_grants().find(|revoked| may_share_requests(grant, revoked))?;
+        let reopens_topic = |revoked: &Acl| {
+            let origins = [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Unrelated];
+            let mut covered = origins.into_iter().flat_map(|origin| topics.covered_by(revoked, origin));
+            covered.any(|name| grant.covers_name(name) && access.would_open(grant, name, source_acls))
+        };
+        let revoked = self.revoked_grants().find(|revoked| {
+            may_share_requests(grant, revoked)
+                && (grant.resource_type != ResourceType::Topic || reopens_topic(revoked))
+        })?;
         let sentence = format!(
             "This ACL is not copied, because it would restore access that was revoked here ({revoked}): {grant}. \
              `highwater acl allow` sets it here."
@@ -186,6 +202,7 @@ impl SyncDraft<'_> {
     pub(super) fn withhold_removals(
         &mut self,
         mut removed: Vec<Acl>,
+        source_acls: &SortedSet<Acl>,
         excluded: &SortedSet<Acl>,
         topics: &TargetTopics,
         access: &AccessComparison<'_>,
@@ -195,10 +212,13 @@ impl SyncDraft<'_> {
             if !self.image().security().acls.contains(acl) {
                 // The entry of a grant that an operator has deleted must outlive the source's grant, which the source
                 // may replace with an equal or a wider one.
-                let protects_promoted_topic = acl.permission == Permission::Allow
-                    && topics.is_used_after_migration(acl)
+                let is_replaced = source_acls
+                    .iter()
+                    .any(|other| other.permission == Permission::Allow && may_share_requests(other, acl));
+                let keeps_access_revoked = acl.permission == Permission::Allow
+                    && (topics.is_used_after_migration(acl) || is_replaced)
                     && !topics.is_declared_standby();
-                return !protects_promoted_topic;
+                return !keeps_access_revoked;
             }
             if let Some(reason) = topics.unrelated_use(self.image(), acl) {
                 let sentence = format!(

@@ -154,7 +154,8 @@ impl SyncDraft<'_> {
         self.forget_deleted_denials(source_acls, topics);
         let guard = AclGuard::new(self, source_acls, excluded, topics);
         let access = AccessComparison::new(self, source_acls, excluded, topics);
-        let source_acls = &self.withhold_grants(source_acls, topics, &access);
+        let all_source_acls = source_acls;
+        let source_acls = &self.withhold_grants(all_source_acls, topics, &access);
         let consumers = if topics.is_declared_standby() {
             MigratedConsumers::default()
         } else {
@@ -192,7 +193,7 @@ impl SyncDraft<'_> {
         for acl in deleted {
             self.findings.push(self.deletion_finding(&acl, &access));
         }
-        let removed = self.withhold_removals(removed, excluded, topics, &access);
+        let removed = self.withhold_removals(removed, all_source_acls, excluded, topics, &access);
         let changes = guard.admit(self, new, removed);
         self.track_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes, excluded);

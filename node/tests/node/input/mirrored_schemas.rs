@@ -268,7 +268,7 @@ fn a_conflict_of_an_unselected_topic_blocks_only_its_own_stage() {
 fn complete_first_stage(source: &Broker, target: &Broker) {
     source.run("topic create orders").ok();
     mirror(source, target, "1h");
-    let import = format!("`highwater schema import --from {}`", url(source));
+    let import = format!("`highwater schema import --from {} --merge`", url(source));
     assert!(!target.run("mirror status old").ok().contains(&import));
     for verb in ["promote", "verify", "delete"] {
         assert!(target.run(&format!("mirror {verb} old")).ok().contains(&import), "{verb}");

@@ -234,6 +234,24 @@ fn a_revoked_grant_needs_a_decision_after_forget() {
 }
 
 #[test]
+fn a_wider_grant_does_not_undo_a_revocation_after_a_rollback() {
+    for resource in ["--topic *", "--group app", "--cluster"] {
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
+            create_with_grant(old, &format!("describe {resource}"));
+            complete_stage(old, new, "a1");
+            new.run_ok("acl remove --user app");
+            new.run_ok("topic delete a1");
+            old.run_ok("acl remove --user app");
+            old.run_ok(&format!("acl allow --user app --operation all {resource}"));
+            start_stage(old, new, "a1,a2");
+            new.assert_output("mirror promote old", 1, "restore access that was revoked here");
+            assert!(!new.run_ok("acl list").contains("User:app"), "{resource}");
+        });
+    }
+}
+
+#[test]
 fn a_rollback_leaves_no_revoked_grant_on_other_resources() {
     for (grant, status, output) in
         [("write --transactional-id app", 1, "User:app"), ("read --group app", 0, "a1")]
