@@ -482,6 +482,13 @@ impl MirrorsImage {
         })
     }
 
+    /// Whether a position with this leader epoch belongs to an earlier topic of the same name. A copy that awaits its
+    /// promotion has no record of a promoted epoch, so the consumer has kept the position across a rollback.
+    pub fn is_position_from_deleted_topic(&self, id: TopicId, leader_epoch: LeaderEpoch) -> bool {
+        crate::replica::is_promoted(leader_epoch)
+            && self.topic(id).is_some_and(|topic| topic.phase == MirrorPhase::Copying)
+    }
+
     pub(super) fn replay(&mut self, record: &MirrorRecord) {
         match record {
             MirrorRecord::Mirror(name, Some(mirror)) => {

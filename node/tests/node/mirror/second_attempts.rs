@@ -2,6 +2,12 @@
 
 use super::harness::{Operator, start_broker, start_with_acls, with_pair};
 use super::waves::{commit, committed, create_orders};
+use crate::broker::client::Client;
+use highwater_core::replica::PROMOTED_EPOCH_MIN;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 
 /// Moves a group from offset 2 at the source to 6 in the target, calls `roll_back` with the source and the target,
 /// and checks the group's offset in the next copy.
@@ -35,6 +41,38 @@ fn a_restored_offset_ends_at_the_promotion() {
         new.run_ok("topic delete orders");
         old.produce("orders", 20..30);
     });
+}
+
+#[tokio::test]
+async fn a_copy_rejects_a_position_from_the_promoted_topic_that_it_replaces() {
+    let source = start_broker();
+    let target = start_broker();
+    let old = Operator::at(source.address());
+    let new = Operator::at(target.address());
+    create_orders(&old, 2);
+    new.mirror(&old);
+    let client = Client::connect(target.address()).await;
+    let partition = OffsetCommitRequestPartition {
+        committed_offset: 50,
+        committed_leader_epoch: PROMOTED_EPOCH_MIN + 1,
+        ..OffsetCommitRequestPartition::default()
+    };
+    let topic = OffsetCommitRequestTopic {
+        name: "orders".to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = OffsetCommitRequest {
+        group_id: "billing".to_owned(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![topic],
+        ..OffsetCommitRequest::default()
+    };
+    let send = async || client.send_in(&request, 9).await.unwrap().topics[0].partitions[0].error_code;
+    assert_eq!(send().await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(committed(&new), 2);
+    new.run_ok("mirror promote old");
+    assert_eq!(send().await, ErrorCode::None);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use highwater_core::coordinator::group::can_serve_offsets;
 use highwater_core::coordinator::group::requests::{
     OffsetCommit, OffsetDelete, OffsetFetch, StableOffsetFetch,
 };
-use highwater_core::ids::{PartitionIndex, TopicId};
+use highwater_core::ids::{LeaderEpoch, PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
@@ -76,8 +76,11 @@ pub(super) fn resolve_commit_topics(
         };
         topic.name = topic_metadata.name.to_string();
         topic.topic_id = Uuid(topic_metadata.id.0);
-        let (existing, missing): (Vec<_>, Vec<_>) =
-            topic.partitions.into_iter().partition(|p| has_partition(topic_metadata, p.partition_index));
+        let (existing, missing): (Vec<_>, Vec<_>) = topic.partitions.into_iter().partition(|partition| {
+            let epoch = LeaderEpoch(partition.committed_leader_epoch);
+            has_partition(topic_metadata, partition.partition_index)
+                && !image.mirrors().is_position_from_deleted_topic(topic_metadata.id, epoch)
+        });
         topic.partitions = missing;
         if !topic.partitions.is_empty() {
             rejected.push(commit_error_topic(&topic, ErrorCode::UnknownTopicOrPartition));
