@@ -86,10 +86,10 @@ impl Node {
         let sole_replicas = image.count_outdated_sole_replicas(self.id());
         if awaited.is_empty() && sole_replicas > 0 {
             let problem = format!(
-                "it has started on an older copy of its data directory, so {sole_replicas} of its partitions, which \
+                "it has run on an older copy of its data directory, so {sole_replicas} of its partitions, which \
                  have no other replica, stay without a leader"
             );
-            let remedy = "If the newer directory still exists, restart the node on it. Then run `highwater cluster \
+            let remedy = "If the newer directory still exists, make sure that the node runs on it. Then run `highwater cluster \
                           elect --all --unclean --execute`, which continues from the records that the node has.";
             return Some(NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy));
         }

@@ -22,6 +22,7 @@ use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, after_applying, with_note};
 use highwater_operations::client::Client;
+use highwater_operations::health::HealthReport;
 use highwater_operations::offsets::PartitionName;
 use highwater_operations::permissions;
 use highwater_protocol::messages::UnregisterBrokerRequest;
@@ -246,6 +247,7 @@ async fn plan_evacuation(
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
     let node = args.node.id;
     let dry_run = args.dry_run.is_set();
+    check_history_is_shared(client, node).await?;
     let mut placement = Placement::read(client).await?;
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
@@ -305,6 +307,25 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
     Ok(Decommissioned { unregistered: true, ..done })
+}
+
+/// Fails if `node` runs with committed metadata that the controller lacks. It then looks like a stopped node, but may
+/// have the only copy of acknowledged records.
+async fn check_history_is_shared(client: &Client, node: i32) -> Result<(), CliError> {
+    // The controller reports a conflict for a while after it has ended.
+    let brokers = state::brokers(client).await?.brokers;
+    if brokers.iter().any(|broker| broker.broker_id == node && !broker.is_fenced) {
+        return Ok(());
+    }
+    let findings = HealthReport::collect(client).await.summary(|_| true).findings;
+    let is_conflict = |it: &&NodeFinding| it.node.0 == node && it.kind == FindingKind::HistoryRefused.name();
+    match findings.iter().find(is_conflict) {
+        Some(NodeFinding { problem, remedy, .. }) => Err(CliError::new(format!(
+            "node {node} is not decommissioned: {problem}\n  {remedy}\n  to give up its records, stop it, and repeat \
+             this command after 30 seconds"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Confirms that `node` holds no replicas, and removes its vote. `quorum` is the state before the decommissioning.

@@ -4,6 +4,7 @@ mod preview;
 
 use super::losses;
 use super::state::{self, POLL_INTERVAL, Partition, accept};
+use super::strays::{FormerReplica, find_former_replicas};
 use crate::cli::backup::describe_saved_records;
 use clap::{ArgGroup, Args, ValueEnum};
 use highwater_client::ClientError;
@@ -29,6 +30,9 @@ use tokio::time::{Instant, sleep};
 
 /// How long the controller may take for an election.
 const ELECTION_MS_MAX: i32 = 30_000;
+
+/// How often a preferred election is requested again after the connection has failed.
+const RESENDS_MAX: usize = 4;
 
 /// How long a new leader may take to appear in the brokers' metadata.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,6 +80,9 @@ pub(in crate::cli) struct ElectArgs {
     /// Carry out an unclean election. Without this flag, --unclean only shows what would be lost
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
+    /// Carry out an unclean election even if a former replica has a longer log than the current replicas
+    #[arg(long, requires = "execute")]
+    ignore_strays: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -142,7 +149,7 @@ pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
             permissions::check_alter_cluster(&client).await?;
         }
         match is_unclean {
-            true => unclean(&client, &scopes, mode).await,
+            true => unclean(&client, &scopes, mode, args.ignore_strays).await,
             false => preferred(&client, &scopes, mode).await,
         }
     })?;
@@ -240,7 +247,12 @@ pub(super) fn predict_preferred(partition: &Partition, drained: &[i32]) -> Resul
     })
 }
 
-async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<Elections, CliError> {
+async fn unclean(
+    client: &Client,
+    scopes: &[Scope],
+    mode: ChangeMode,
+    ignores_strays: bool,
+) -> Result<Elections, CliError> {
     let mut partitions = selected_partitions(client, scopes).await?;
     partitions.retain(|partition| partition.leader.is_none());
     let running = running(client).await?;
@@ -251,13 +263,18 @@ async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<
     }
     let names = Vec::from_iter(partitions.iter().map(|p| PartitionName::new(&p.topic, p.index)));
     advice.extend(describe_saved_records(client, &names).await);
-    advice.extend(super::strays::advise_on_former_replicas(client, &partitions).await);
+    let former_replicas = find_former_replicas(client, &partitions).await;
+    advice.extend(former_replicas.iter().map(FormerReplica::advice));
     if mode.is_dry_run() {
         add_eligible_replicas(client, &mut partitions).await?;
         let mut partitions: Vec<_> =
             partitions.into_iter().map(|partition| Election::of(partition, &running)).collect();
         advice.extend(preview::add_log_ends(client, &mut partitions).await?);
         return Ok(Elections { election: Kind::Unclean, executed: false, partitions, advice });
+    }
+    if !ignores_strays && !former_replicas.is_empty() {
+        let elections = partitions.iter().map(|partition| Election::of(partition.clone(), &running));
+        preview::check_former_replicas(client, elections.collect(), &former_replicas).await?;
     }
     // The controller also refuses to elect in the schemas topic if a request names no topic.
     let (unnamed, named): (Vec<_>, Vec<_>) =
@@ -411,7 +428,15 @@ pub(super) async fn request_elections(
         timeout_ms: ELECTION_MS_MAX,
     };
     let failed = |error| CliError::call(what, &error);
-    let response = client.send_to_controller(&request).await.map_err(failed)?;
+    let mut response = client.send_to_controller(&request).await;
+    // A node closes its connections when it gives up its vote, as in a decommissioning. An election can be repeated.
+    for _ in 0..RESENDS_MAX {
+        if kind == Kind::Preferred && matches!(response, Err(ClientError::Closed | ClientError::Io(_))) {
+            sleep(state::POLL_INTERVAL).await;
+            response = client.send_to_controller(&request).await;
+        }
+    }
+    let response = response.map_err(failed)?;
     accept(what, response.error_code, None)?;
     let mut outcomes = Vec::new();
     for topic in response.replica_election_results {

@@ -12,7 +12,7 @@ use highwater_command_support::output::{align_right, bytes, note, table, text};
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::health::{DescribeNodeHealth, FindingKind, NodeFinding};
-use highwater_core::ids::{BrokerId, LeaderEpoch};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::metadata::is_internal;
 use highwater_core::metadata::strays::{
     AdoptStrays, DeleteStrays, ListStrays, StrayId, StrayLog, StrayTopic,
@@ -21,6 +21,7 @@ use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, with_note};
 use highwater_operations::client::Client;
+use highwater_operations::offsets::PartitionName;
 use highwater_operations::permissions;
 use highwater_protocol::ErrorCode;
 use serde::Serialize;
@@ -126,7 +127,8 @@ pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
             (StrayAction::List, _) => {
                 note(
                     "`highwater cluster strays adopt` or `delete` resolves these logs. If a log's partition still \
-                     exists, save its records with `highwater log dump --records DIRECTORY` instead of adopting it",
+                     exists, save its records with `highwater log dump --records DIRECTORY` instead of adopting it. If that \
+                     partition has no leader, see \"Use the log of a former replica\" in docs/lost-metadata.md",
                 );
             }
             (_, false) => note("nothing was changed yet: add --execute"),
@@ -180,6 +182,9 @@ impl StraysArgs {
         let topic_count = all_topics.len();
         let mut topics = self.select(all_topics)?;
         self.check_changes(client, &topics).await?;
+        if self.action == StrayAction::Delete && !topics.is_empty() {
+            check_partitions_have_leaders(client, &topics).await?;
+        }
         let are_all_selected = topics.len() == topic_count && !has_hidden_logs;
         // A coordinator sends no marker to a topic that does not exist. The topic's open transactions would then
         // take the outcome of their producers' next ones.
@@ -311,32 +316,72 @@ impl StraysArgs {
     }
 }
 
-/// Returns advice on each stray log with records that running brokers have of these `partitions`. An election compares
-/// only the current replicas.
-pub(super) async fn advise_on_former_replicas(client: &Client, partitions: &[Partition]) -> Vec<String> {
+/// A stray log with records, of a partition that exists. An election compares only the current replicas.
+pub(super) struct FormerReplica {
+    pub(super) broker: BrokerId,
+    pub(super) partition: PartitionName,
+    pub(super) last_epoch: LeaderEpoch,
+    pub(super) end: Offset,
+}
+
+impl FormerReplica {
+    pub(super) fn advice(&self) -> String {
+        let Self { broker, partition, end, .. } = self;
+        format!(
+            "node {broker} has a stray log of {partition} that ends at offset {end}, and the election ignores it. To use \
+             it, assign the partition to node {broker} before you elect: see \"Use the log of a former replica\" in \
+             docs/lost-metadata.md"
+        )
+    }
+}
+
+/// Returns the stray logs with records that running brokers have of these `partitions`.
+pub(super) async fn find_former_replicas(client: &Client, partitions: &[Partition]) -> Vec<FormerReplica> {
     if partitions.is_empty() {
         return Vec::new();
     }
-    // The advice must not prevent an election, for example in a cluster of an older release.
+    // A failed search must not prevent an election, for example in a cluster of an older release.
     let Ok(listings) = each_broker(client, |broker| send_to(client, broker, &ListStrays)).await else {
         return Vec::new();
     };
-    let names = SortedSet::from_iter(partitions.iter().map(|it| (it.topic.as_str(), it.index)));
-    let mut advice = Vec::new();
+    let names = SortedSet::from_iter(partitions.iter().map(Partition::name));
+    let mut found = Vec::new();
     for (broker, listing) in &listings.by_broker {
-        for log in listing.logs.iter().filter(|log| log.last_epoch != LeaderEpoch::NONE) {
-            let index = log.id.partition.partition.0;
-            if let Some(topic) = log.topic.as_deref().filter(|topic| names.contains(&(*topic, index))) {
-                advice.push(format!(
-                    "node {broker} has a stray log of {topic}-{index} that ends at offset {}, and the election ignores it. \
-                     To use it, assign the partition to node {broker} before you elect: see \"Use the log of a former \
-                     replica\" in docs/lost-metadata.md",
-                    log.end
-                ));
+        for log in &listing.logs {
+            if let Some(partition) = partition_with_records(log).filter(|name| names.contains(name)) {
+                found.push(FormerReplica {
+                    broker: *broker,
+                    partition,
+                    last_epoch: log.last_epoch,
+                    end: log.end,
+                });
             }
         }
     }
-    advice
+    found
+}
+
+/// Returns the name of the log's partition, unless the log is empty or the name is unknown.
+fn partition_with_records(log: &StrayLog) -> Option<PartitionName> {
+    let topic = log.topic.as_deref()?;
+    (log.last_epoch != LeaderEpoch::NONE).then(|| PartitionName::new(topic, log.id.partition.partition.0))
+}
+
+/// Fails if a log of `topics` may be the last copy of a partition that has no leader.
+async fn check_partitions_have_leaders(client: &Client, topics: &[StrayTopic]) -> Result<(), CliError> {
+    let partitions = state::partitions(client).await?;
+    let leaderless =
+        SortedSet::from_iter(partitions.iter().filter(|it| it.leader.is_none()).map(Partition::name));
+    for (broker, log) in topics.iter().flat_map(|topic| &topic.logs) {
+        if let Some(partition) = partition_with_records(log).filter(|name| leaderless.contains(name)) {
+            return Err(CliError::new(format!(
+                "nothing is deleted: {partition} has no leader, so the log on node {broker} may be its last copy\n  see \
+                 \"Use the log of a former replica\" in docs/lost-metadata.md. To discard the log, first give the \
+                 partition a leader, or delete its topic"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn is_transaction_log(topic: &StrayTopic) -> bool {

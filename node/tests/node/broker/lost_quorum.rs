@@ -1,7 +1,7 @@
 //! Voters that lose their disks or their metadata: one of three, two of three, and the only one.
 
 use super::harness::{Broker, Serve, TEST_TIMEOUT};
-use super::quorum::{count_voters, run_ok, wait_for_output};
+use super::quorum::{count_voters, run_ok, try_run, wait_for_output};
 use crate::launcher::{self, program};
 use crate::ports::stable_addresses;
 use crate::retry::{Retry, ensure};
@@ -335,6 +335,11 @@ fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_dire
     Retry::within(TEST_TIMEOUT).run(|| ensure([1, 2].into_iter().all(has_observed_fork), || original.log()));
     let refused_point = cluster.dir(3).join("__cluster_metadata-0/refused-point");
     Retry::within(TEST_TIMEOUT).run(|| ensure(refused_point.exists(), || original.log()));
+    Retry::within(TEST_TIMEOUT).run(|| {
+        let refusal =
+            try_run(&forked[0], &["cluster", "decommission", "3", "--dry-run"]).err().unwrap_or_default();
+        ensure(refusal.contains("node 3 is not decommissioned"), || refusal.clone())
+    });
     original.kill();
     forked.into_iter().for_each(Broker::kill);
     for id in [1, 2] {

@@ -90,7 +90,17 @@ fn a_former_replica_keeps_the_last_copy_for_an_election() {
 #[test]
 fn the_last_copy_stays_aside_once_an_empty_replica_leads() {
     let (cluster, _controller) = cluster_with_last_copy_set_aside(&[]);
-    cluster.run(&split_args(ELECT), "");
+    Retry::within(TEST_TIMEOUT).run(|| {
+        let strays = cluster.try_run(&split_args("cluster strays"), "")?;
+        ensure(strays.contains("-stray"), || strays.clone())
+    });
+    for (command, refusal) in
+        [("cluster strays delete orders --execute", "its last copy"), (ELECT, "--ignore-strays")]
+    {
+        let error = cluster.try_run(&split_args(command), "").unwrap_err();
+        assert!(error.contains(refusal), "{error}");
+    }
+    cluster.run(&split_args(&format!("{ELECT} --ignore-strays")), "");
     Retry::within(TEST_TIMEOUT).run(|| cluster.try_run(&split_args(REASSIGN), ""));
     cluster.run(&split_args("cluster under-replicated --wait 60"), "");
     assert!(cluster.run(&split_args("cluster strays"), "").contains("-stray"));

@@ -1,6 +1,6 @@
 //! The part of an unclean election's dry run that shows where each replica ends, and which one would lead.
 
-use super::Election;
+use super::{Election, FormerReplica};
 use highwater_client::ClientError;
 use highwater_command_support::output::{align_right, table, text};
 use highwater_core::ids::BrokerId;
@@ -9,6 +9,7 @@ use highwater_core::replica::LogSummary;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
+use highwater_operations::offsets::PartitionName;
 use highwater_protocol::ErrorCode;
 use serde::Serialize;
 
@@ -76,11 +77,33 @@ pub(super) async fn add_log_ends(
     let nodes = Vec::from_iter(outdated.iter().map(|id| format!("node {id}"))).join(" and ");
     Ok((!outdated.is_empty()).then(|| {
         format!(
-            "{nodes} had all records, but then started on an older copy of the data directory. If the newer \
+            "{nodes} had all records, but has since started on an older copy of the data directory. If the newer \
              directory still exists, restart the node on it. Also start any replicas whose ends are unknown: the \
              controller then compares the logs and elects a leader"
         )
     }))
+}
+
+/// Fails if one of the `former_replicas` has a longer log than every replica that takes part in its election.
+pub(super) async fn check_former_replicas(
+    client: &Client,
+    mut elections: Vec<Election>,
+    former_replicas: &[FormerReplica],
+) -> Result<(), CliError> {
+    add_log_ends(client, &mut elections).await?;
+    let is_longest = |former: &&FormerReplica| {
+        let election =
+            elections.iter().filter(|it| PartitionName::new(&it.topic, it.partition) == former.partition);
+        let mut ends = election.flat_map(|election| &election.log_ends);
+        ends.all(|end| (end.leader_epoch, end.end_offset) < (Some(former.last_epoch.0), Some(former.end.0)))
+    };
+    match former_replicas.iter().find(is_longest) {
+        Some(former) => Err(CliError::new(format!(
+            "no leader was elected: {}\n  to elect without that log, add --ignore-strays",
+            former.advice()
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Formats a table with one row for each replica, or nothing if the cluster has provided no log ends.
