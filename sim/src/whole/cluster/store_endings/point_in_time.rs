@@ -142,16 +142,17 @@ impl StoreRun<'_> {
             .unwrap_or_default();
         self.expect_equal("the reason for the cut", &cut.reason, &CutReason::LaterRecord)?;
         self.expect_equal("the aborted producers", &cut.aborted, &checkpoint.open_producers)?;
-        self.expect_equal(
-            "the grants to review",
-            &plan.acl_changes.revoked_grants,
-            &vec![allow(LEDGER, "ada")],
-        )?;
+        // A copy omits the grant that the next backup lacks. A cluster gets it back, because the operator allowed that.
+        let is_cluster = plan.restoration.generation.is_some();
+        let changes = &plan.acl_changes;
+        let reported = if is_cluster { &changes.revoked_grants } else { &changes.omitted_grants };
+        self.expect_equal("the revoked grants", reported, &vec![allow(LEDGER, "ada")])?;
         // The new record is readable only if the restore has left no transaction open.
         let mut copy = self.expect_copy(&checkpoint.ledger, name, checkpoint.ledger.end).await?;
         self.write(&mut copy, 1).await?;
         self.expect_records(&copy).await?;
-        self.expect_acls(name, &[allow(name, "ada"), deny(name, "eve")])
+        let grant = is_cluster.then(|| allow(name, "ada"));
+        self.expect_acls(name, &Vec::from_iter(grant.into_iter().chain([deny(name, "eve")])))
     }
 
     /// Restores the entire cluster to a random checkpoint.
@@ -160,6 +161,7 @@ impl StoreRun<'_> {
         let params = RestoreParams {
             at: Some(checkpoint.at),
             force: true,
+            allow_weaker_settings: true,
             download_all: self.rng.happens(500),
             ..RestoreParams::default()
         };
