@@ -27,6 +27,11 @@ fn format_flags(selection: &Selection, at: Timestamp) -> String {
     flags.join(" ")
 }
 
+/// Returns the time that advice names for a backup. Its exact time would skip the check for revoked access.
+const fn just_after(backup_time: Timestamp) -> Timestamp {
+    Timestamp(backup_time.0.saturating_add(1))
+}
+
 /// Returns what a further attempt needs after a completed restore.
 const fn retry_requirement(selection: &Selection) -> &'static str {
     if selection.topic_id.is_some() { "a free name (--as NEW)" } else { "nodes with empty data directories" }
@@ -35,7 +40,8 @@ const fn retry_requirement(selection: &Selection) -> &'static str {
 /// Names the flags that bring back the restored records which retention is about to delete.
 pub(super) fn note_on_expiring_records(selection: &Selection, plan: &RestorePlan) -> Option<String> {
     let payload = &plan.restoration;
-    let at = selection.point.as_ref().map_or(selection.selected.backup.name.time, |point| point.at);
+    let at =
+        selection.point.as_ref().map_or(just_after(selection.selected.backup.name.time), |point| point.at);
     payload.topics.iter().any(|topic| payload.conditions.has_expired_records(topic)).then(|| {
         format!(
             "Later backups will lack the expired records, so a restore that keeps them needs `{} {KEEP_RECORDS}`, and {}.",
@@ -119,7 +125,7 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
             "Warning: an earlier backup has records of these topics that have since expired or were trimmed: {}. A restore \
              with `{} {KEEP_RECORDS}` includes them, but no later writes. It needs {requirement}.",
             format_name_list(&expired.topics),
-            format_flags(selection, expired.backup.time)
+            format_flags(selection, just_after(expired.backup.time))
         ));
     }
     notes

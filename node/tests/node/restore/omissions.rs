@@ -98,6 +98,24 @@ fn a_restore_that_leaves_out_the_last_uploads_starts_a_branch_and_names_them() {
 }
 
 #[test]
+fn a_restore_to_a_time_refuses_if_the_next_backup_is_damaged() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let backups = fixture.objects_named("/metadata/");
+    fixture.run_ok(&address(&old), "acl deny -u eve -o read -t orders");
+    let restore = format!("restore URL --force {}", at_now());
+    fixture.run_ok(&address(&old), "backup now");
+    old.kill();
+    for later in fixture.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
+        std::fs::write(later, "cut").unwrap();
+    }
+    let new = fixture.idle_broker("new");
+    fixture.assert_fails(&address(&new), &restore, "--skip-damaged");
+    fixture.run_ok(&address(&new), &format!("{restore} --skip-damaged"));
+}
+
+#[test]
 fn a_restore_warns_that_backups_were_turned_off() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");

@@ -146,8 +146,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             None if is_just_saved => {}
             None => {
                 if let Some(end) = Box::pin(self.find_end_of_store(&selection)).await? {
-                    let backup = selection.selected.backup.name;
-                    selection.point = Some(self.point_after(&history, branches[index], backup, end).await?);
+                    let point = self.point_after(&history, branches[index], &mut selection.selected, end);
+                    selection.point = Some(point.await?);
                     selection.is_end_of_store = true;
                 }
             }
@@ -203,12 +203,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         backups: &[BackupName],
     ) -> Result<Option<Selection>, RestoreError> {
         let reading = history::newest_backup(&*self.source.store, backups);
-        let Some(selected) = self.request(self.source, "reading the newest backup", reading).await? else {
+        let Some(mut selected) = self.request(self.source, "reading the newest backup", reading).await?
+        else {
             return Ok(None);
         };
         let name = selected.backup.name;
         let point = match self.params.at {
-            Some(at) if !branch.has_backup_at(at) => Some(self.point_after(history, branch, name, at).await?),
+            Some(at) if !branch.has_backup_at(at) => {
+                Some(self.point_after(history, branch, &mut selected, at).await?)
+            }
             _ => None,
         };
         let id = self.params.branch.unwrap_or(branch.id);
@@ -246,26 +249,29 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .ok_or_else(|| self.failed_search(history, &[]))?;
         if let Some(next) = history.successors(branch.id, name).first() {
             let reading = history::load_backup(&*self.source.store, *next);
-            selection
-                .selected
-                .unreadable
-                .extend(self.request(self.source, "reading the next backup", reading).await?.err());
+            let reason = self.request(self.source, "reading the next backup", reading).await?.err();
+            let unreadable = &mut selection.selected.unreadable;
+            unreadable.extend(reason.filter(|reason| !unreadable.contains(reason)));
         }
         Ok(selection)
     }
 
+    /// Returns the time `at` with the backup that follows the `selected` one. That backup shows the revocations and new
+    /// topics before `at`, so `selected` records it if it is unreadable.
     async fn point_after(
         &self,
         history: &History,
         branch: &Branch,
-        backup: BackupName,
+        selected: &mut SelectedBackup,
         at: Timestamp,
     ) -> Result<PointInTime, RestoreError> {
-        let generations = history.generations_from(branch.id, backup);
-        for name in history.successors(branch.id, backup) {
+        let generations = history.generations_from(branch.id, selected.backup.name);
+        for name in history.successors(branch.id, selected.backup.name) {
             let reading = history::load_backup(&*self.source.store, name);
-            if let Ok(next) = self.request(self.source, "reading the next backup", reading).await? {
-                return Ok(PointInTime { at, generations, next: Some(next.image) });
+            match self.request(self.source, "reading the next backup", reading).await? {
+                Ok(next) => return Ok(PointInTime { at, generations, next: Some(next.image) }),
+                Err(reason) if !selected.unreadable.contains(&reason) => selected.unreadable.push(reason),
+                Err(_) => {}
             }
         }
         Ok(PointInTime { at, generations, next: None })
