@@ -135,6 +135,11 @@ impl PromotionPoints {
         ))
     }
 
+    /// Iterates over the names of the topics.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     /// Returns the warning for the deletion of a migrated topic that no mirror can compare with the source.
     pub fn deletion_warning(&self, topic: &str) -> Option<String> {
         let copy = self.0.get(topic)?;

@@ -117,7 +117,8 @@ impl MirrorLosses {
 
     /// Refuses a deletion while consumers are running.
     pub(in crate::cli) async fn check_consumers(&self, client: &Client) -> Result<(), CliError> {
-        check_no_consumers(client, &self.saved_offsets).await
+        let topics = self.saved_offsets.iter().chain(self.migrated.names()).cloned();
+        check_no_consumers(client, &Vec::from_iter(topics)).await
     }
 
     /// Returns the warnings for the `deleted` topics.

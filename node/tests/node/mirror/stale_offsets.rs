@@ -280,6 +280,9 @@ fn a_running_consumer_blocks_the_deletion_of_a_copy() {
         new.until("group describe billing", "Stable");
         new.assert_output("topic delete orders", 1, "still consume orders");
         new.assert_output("mirror delete old --delete-topics --execute", 1, "still consume orders");
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        new.assert_output("topic delete orders", 1, "still consume orders");
         drop(member);
         new.run_ok("topic delete orders");
     });
