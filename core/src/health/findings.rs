@@ -22,7 +22,7 @@ pub enum FindingKind {
     UnverifiedIssuer,
     /// The node has started on an older copy of its data directory, and partitions wait for their other replicas.
     RolledBack,
-    /// Some of the node's logs could not be opened, or have failed since.
+    /// Some of the node's logs could not be opened, or have failed or been removed since.
     OfflineLogs,
     /// The node was started with a higher `min.insync.replicas` than other brokers, which applies to all of them.
     MinIsrDiffers,

@@ -34,6 +34,7 @@ impl Node {
         findings.extend(self.missing_history_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.offline_logs_finding());
+        findings.extend(self.removed_directory_finding());
         findings.extend(self.lost_records_finding());
         findings.extend(self.rollback_finding());
         findings.extend(self.truncated_records_finding());
@@ -65,6 +66,15 @@ impl Node {
             let problem = format!("a disk error or damage has taken {offline} of its replicas offline");
             let remedy = "The node's log names the cause. If the disk is full, free space. After a failed write or \
                           sync, repair the disk and restart the node.";
+            NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy)
+        })
+    }
+
+    fn removed_directory_finding(&self) -> Option<NodeFinding> {
+        self.data_dir().is_removed().then(|| {
+            let problem = "its data directory was removed or emptied, so its replicas and its vote end with its process";
+            let remedy = "Stop no other node. Move the partitions that have no other replica with `highwater cluster \
+                          reassign`. Then restart this node, which fetches the others again.";
             NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy)
         })
     }

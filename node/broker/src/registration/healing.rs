@@ -120,6 +120,7 @@ impl HealingService {
         if !is_due {
             return;
         }
+        self.data_dir.check_presence();
         // Measure the replicas before the disk. Bytes that arrive in between then count twice rather than never.
         let replicas = self.view.partition_table().all();
         let sizes =

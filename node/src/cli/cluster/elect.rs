@@ -504,7 +504,7 @@ fn human(elections: &Elections) -> String {
                 (running, complete)
                     if !election.unverified.is_empty() || complete.iter().any(|id| running.contains(id)) =>
                 {
-                    "records that only the offline replicas still have".to_owned()
+                    "any records that only an offline replica or a newer disk has".to_owned()
                 }
                 (_, []) => "up to all records: no replica that had them is left".to_owned(),
                 (_, [only]) => format!("records that only node {only} had"),

@@ -138,7 +138,7 @@ impl Quorum {
                 ));
             }
             (voter.health == Health::Silent).then(|| {
-                format!("voter {id} is silent. Start it, or if it is gone for good, run `highwater cluster remove-voter {id}`")
+                format!("voter {id} is silent. Start it, or if it is gone for good, add a node and run `highwater cluster decommission {id}`. `highwater cluster remove-voter {id}` removes only its vote")
             })
         };
         self.members.iter().filter(|member| member.role != Role::Observer).filter_map(missing).collect()

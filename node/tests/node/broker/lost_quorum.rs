@@ -300,6 +300,17 @@ fn every_node_fails_the_sync_probe_while_a_voter_is_down() {
 }
 
 #[test]
+fn a_node_reports_that_its_data_directory_was_removed() {
+    let cluster = ThreeVoters::new();
+    let [one, _two, _three] = cluster.start([1, 2, 3]);
+    run_ok(&one, &["config", "set", "highwater.healing.delay.ms=18000"]);
+    fs::remove_file(cluster.dir(3).join("meta.properties")).unwrap();
+    wait_for_output(&one, &["cluster", "nodes"], |output| {
+        output.contains("node 3: its data directory was removed")
+    });
+}
+
+#[test]
 fn the_list_of_nodes_shows_how_stopped_nodes_affect_the_cluster() {
     let cluster = ThreeVoters::new();
     let mut nodes = [cluster.serve(1), cluster.serve(2), cluster.serve(3).set("min.insync.replicas=3")]

@@ -26,6 +26,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The name of the lock file that keeps a second process out of the data directory.
 pub(super) const LOCK_FILE: &str = ".lock";
@@ -162,6 +163,8 @@ pub struct DataDir {
     /// The logs that this process wrote to and then [abandoned](DataDir::abandon_log) after a failure.
     abandoned: Mutex<SortedSet<TopicPartition>>,
     pub(super) strays: StrayState,
+    /// Whether the last [check](DataDir::check_presence) has found the directory removed or emptied.
+    is_removed: AtomicBool,
     _lock: Box<dyn DirLock>,
 }
 
@@ -245,6 +248,7 @@ impl DataDir {
             deleted: Mutex::new(deleted),
             abandoned: Mutex::default(),
             strays: StrayState::default(),
+            is_removed: AtomicBool::new(false),
             _lock: lock,
         };
         data_dir.remove_stale_recovery_points().map_err(DataDirError::Corrupt)?;
@@ -364,6 +368,17 @@ impl DataDir {
         let space = self.space()?;
         let reserved = self.context.disk.reserved_bytes(&self.path)?;
         Ok(Space { total: space.total.saturating_sub(reserved), ..space })
+    }
+
+    /// Checks that nobody has removed or emptied the directory. Writes to open files would not reveal that.
+    pub(crate) fn check_presence(&self) {
+        let properties = read_properties(&*self.context.disk, &self.path);
+        self.is_removed.store(matches!(properties, Ok(None)), Relaxed);
+    }
+
+    /// Returns the result of the last [`check_presence`](Self::check_presence). Does not access the disk.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_removed.load(Relaxed)
     }
 
     /// Returns whether the available disk space is below the configured minimum.
