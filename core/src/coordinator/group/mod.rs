@@ -403,7 +403,7 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::AttachOffsets(request) => planner.attach_offsets(groups, token, &request),
             GroupRequest::RestoreOffsets(request) => planner.restore_offsets(groups, token, &request),
             GroupRequest::MirroredOffsets(topics, copies) => {
-                planner.report_mirrored_offsets(groups, token, &topics, copies)
+                planner.report_mirrored_offsets(groups, token, &topics, copies);
             }
             GroupRequest::Skip(time) => planner.skip_time(token, time),
             GroupRequest::Expire(group_id, member_id) => {

@@ -238,7 +238,7 @@ async fn plan_evacuation(
         let topics = Vec::from_iter(SortedSet::from_iter(affected.map(|partition| &partition.topic)));
         with_note(
             reassign::too_few(few),
-            &format!("topics with that many replicas: {}", format_name_list(&topics)),
+            format!("topics with that many replicas: {}", format_name_list(&topics)),
         )
     })?;
     Ok(placement.with_ongoing(moves, &evacuated))
