@@ -224,7 +224,13 @@ fn follow_advice(drill: &mut Drill, name: &str, message: &str) {
         drill.run(&highwater(&format!("mirror resume {name}")));
     }
     for group in GROUPS.iter().filter(|group| message.contains(&format!("mirror attach {name} {group}"))) {
-        drill.run(&highwater(&format!("mirror attach {name} {group} --execute")));
+        let refusal = drill.run(&highwater(&format!("mirror attach {name} {group} --execute"))).combined();
+        // The command refuses to remove a position that only the target has, and names the command that does.
+        for args in super::recovery::suggested_commands(&refusal) {
+            if refusal.contains("Nothing is attached") && args.starts_with("group delete-offsets") {
+                drill.run(&highwater(&args));
+            }
+        }
     }
     for group in
         GROUPS.iter().filter(|group| message.contains("move them first") && message.contains(**group))

@@ -142,6 +142,10 @@ pub(super) fn record_flags(drill: &mut Drill, flags: &[&str]) {
 
 /// Runs a restore that must succeed, perhaps after a run that was interrupted.
 pub(super) fn require_restore(drill: &mut Drill, rng: &mut Rng, flags: &str) -> DrillResult {
+    if flags.contains("$moment") {
+        // The exact time of a backup would select that backup without the later uploads.
+        drill.run_setup("if ls stores/*/metadata | grep -q -e \"-$moment\"; then moment=$((moment + 1)); fi");
+    }
     let branch = if flags.contains("--branch") { String::new() } else { backup::branch_flag(drill) };
     let args = format!("restore {URL}{flags}{branch}");
     if rng.one_in(3) {
