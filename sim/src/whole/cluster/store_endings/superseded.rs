@@ -56,7 +56,7 @@ impl StoreRun<'_> {
         self.write(&mut ledger, 5).await?;
         self.cluster.disable_oracles();
 
-        let backup = bucket.backups().next()?.image;
+        let backup = bucket.add_later_uploads(bucket.backups().next()?);
         let job = RestoreJob::new(&bucket, cluster_params());
         new.expect_restore(&job).await?;
         let early = job.find_write(|write| write.sent_at < cut_at + SILENCE_MIN);
