@@ -341,7 +341,8 @@ fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_dire
     fs::remove_dir_all(cluster.dir(2)).unwrap();
     fs::rename(&snapshot, cluster.dir(2)).unwrap();
     let forked = cluster.start([1, 2]);
-    let original = cluster.serve(3).spawn();
+    // If node 3 won an election before it refused a leader, both sides would store evidence against the other.
+    let original = cluster.serve(3).set("controller.quorum.election.timeout.ms=600000").spawn();
     let has_observed_fork = |id| cluster.dir(id).join("__cluster_metadata-0/observed-fork").exists();
     Retry::within(TEST_TIMEOUT).run(|| ensure([1, 2].into_iter().all(has_observed_fork), || original.log()));
     let refused_point = cluster.dir(3).join("__cluster_metadata-0/refused-point");
