@@ -1,15 +1,20 @@
 //! A simulated bucket with its URL, and the oracles' direct access to its contents.
 
-use super::SimClock;
+use super::committed::CommittedLog;
 use super::monitor::{MonitoredStore, RequestMonitor};
+use super::{SimClock, partition_key};
 use crate::shared::rng::Rng;
 use crate::shared::tier::{BucketObjects, SharedStore, SimStore, StoreClient, StoreClock, StoreFaults};
+use crate::whole::history::PartitionKey;
+use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Record};
+use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::tier::ManifestPointer;
 use highwater_tier::backup::{self, BackupName, MetadataBackup};
 use highwater_tier::manifest::Manifest;
 use highwater_tier::names::{ObjectKind, ObjectName};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,22 +88,55 @@ impl SimBucket {
     /// Returns the metadata of `backup`, with each log extended to its last upload. A restore without a time must
     /// bring exactly these records.
     pub(crate) fn add_later_uploads(&self, backup: MetadataBackup) -> MetadataImage {
-        let MetadataBackup { name: backup_name, mut image, .. } = backup;
+        let uploads = self.later_uploads(&backup);
+        let mut image = backup.image;
+        for (partition, offsets) in uploads {
+            let saved = image.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
+            let pointer = ManifestPointer { end: saved.end.max(offsets.end), ..saved };
+            image.replay(&Record::Pointer { partition, pointer });
+        }
+        image
+    }
+
+    /// Notes in `logs` which offsets lie between `backup` and a later upload, but are in no manifest. Retention has
+    /// deleted their records before their upload.
+    pub(crate) fn mark_upload_gaps(
+        &self,
+        backup: &MetadataBackup,
+        logs: &mut SortedMap<PartitionKey, CommittedLog>,
+    ) {
+        let mut uploads = self.later_uploads(backup);
+        uploads.sort_by_key(|(_, offsets)| offsets.start);
+        let mut ends = SortedMap::new();
+        for (partition, offsets) in uploads {
+            let saved_end = backup.image.pointer(partition).map_or(Offset::ZERO, |saved| saved.end);
+            let end = ends.entry(partition).or_insert(saved_end);
+            if *end < offsets.start
+                && let Some(log) = logs.get_mut(&partition_key(partition))
+            {
+                assert!(offsets.start.0 <= log.log_start_max, "an upload skipped records of {partition:?}");
+                log.upload_gaps.push(end.0..offsets.start.0);
+            }
+            *end = offsets.end.max(*end);
+        }
+    }
+
+    /// Returns the offsets of each manifest that the cluster of `backup` has written after it.
+    fn later_uploads(&self, backup: &MetadataBackup) -> Vec<(TopicPartition, Range<Offset>)> {
+        let mut uploads = Vec::new();
         for (name, body) in self.objects().iter() {
             let Some(ObjectName { kind: ObjectKind::Manifest, partition, id }) = ObjectName::parse(name)
             else {
                 continue;
             };
-            let Some(state) = image.partition(partition) else { continue };
-            let saved = image.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
-            let is_later = id.generation == backup_name.generation
-                && id.version > saved.version
+            let Some(state) = backup.image.partition(partition) else { continue };
+            let is_later = id.generation == backup.name.generation
+                && id.version > backup.image.pointer(partition).map_or(0, |saved| saved.version)
                 && id.leader_epoch >= state.leader_epoch;
             if is_later && let Ok(manifest) = Manifest::decode_unreferenced(body) {
-                let end = saved.end.max(manifest.producer_snapshot.end);
-                image.replay(&Record::Pointer { partition, pointer: ManifestPointer { end, ..saved } });
+                uploads.push((partition, manifest.entries[0].start..manifest.producer_snapshot.end));
             }
         }
-        image
+        uploads
     }
 }

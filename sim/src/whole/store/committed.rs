@@ -34,6 +34,8 @@ pub(crate) struct CommittedLog {
     pub(crate) contiguous_from: i64,
     /// The largest log start offset seen on any replica.
     pub(crate) log_start_max: i64,
+    /// The offsets after the newest backup whose records were deleted before their upload.
+    pub(crate) upload_gaps: Vec<Range<i64>>,
     /// The base offsets of the batches of each open transaction, by producer.
     open_transactions: SortedMap<ProducerId, Vec<i64>>,
     /// The marker that ended the transaction of each transactional batch, by the batch's base offset.

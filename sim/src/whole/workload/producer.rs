@@ -340,11 +340,12 @@ impl Producer {
     ) -> SendResult {
         let code = response.error_code;
         self.client.record(format_args!(
-            "{} {partition} sequence {} x{} acks {acks}: {code} at {}",
+            "{} {partition} sequence {} x{} acks {acks}: {code} at {} {}",
             self.topic.name,
             batch.base_sequence,
             batch.values.len(),
-            response.base_offset
+            response.base_offset,
+            response.error_message.as_deref().unwrap_or_default()
         ));
         match code {
             ErrorCode::None => {

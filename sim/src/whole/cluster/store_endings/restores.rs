@@ -29,10 +29,12 @@ impl StoreRun<'_> {
         let copy = copy.unwrap_or_else(|| bucket.objects());
         self.cluster.world.record_key_event("all disks are lost, and the bucket is reset to its copy");
         self.cluster.lose_all_disks();
-        let lost = self.store().reset_for_restore();
+        let mut lost = self.store().reset_for_restore();
         *bucket.model.lock() =
             SimStore::new(self.rng.fork(), StoreFaults::random(&mut self.rng)).with_objects(copy);
-        let backup = bucket.add_later_uploads(bucket.backups().next()?);
+        let newest = bucket.backups().next()?;
+        bucket.mark_upload_gaps(&newest, &mut lost);
+        let backup = bucket.add_later_uploads(newest);
         self.start_all().await?;
 
         let params = RestoreParams {

@@ -175,7 +175,8 @@ impl RestoredRecords {
         end: i64,
         is_compacted: bool,
     ) -> Result<(), String> {
-        if !self.lost.is_empty() {
+        let is_in_upload_gap = |offset: i64| lost.upload_gaps.iter().any(|gap| gap.contains(&offset));
+        if !self.lost.iter().cloned().flatten().all(is_in_upload_gap) {
             return Err(format!("its backup is intact, but {:?} are reported as lost", self.lost));
         }
         if self.offsets.end < end {
@@ -191,7 +192,7 @@ impl RestoredRecords {
                     Some(restored) => {
                         is_visible && (&restored.key, &restored.value) == (&record.key, &record.value)
                     }
-                    None => !is_visible || is_compacted,
+                    None => !is_visible || is_compacted || is_in_upload_gap(record.offset.0),
                 };
                 if !is_correct {
                     let restored = self.records.get(&record.offset.0);
