@@ -384,7 +384,11 @@ impl Replica {
         let Some(snapshot) = &self.tier.producer_snapshot else { return };
         self.epochs.prepend(&snapshot.epochs, self.log.local_start);
         self.epochs.truncate_start(self.log.start);
-        planted!(BorderHasProducers, (), self.producers.merge_older(&snapshot.producers));
+        // A trim can move the log start beyond the snapshot. A producer may have written in between, and its next
+        // batch would not follow the sequence number in the snapshot.
+        if snapshot.end >= self.log.local_start {
+            planted!(BorderHasProducers, (), self.producers.merge_older(&snapshot.producers));
+        }
     }
 
     /// Discards the leader epochs and producer state that were loaded from the object store, and cancels any

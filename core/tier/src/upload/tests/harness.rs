@@ -19,8 +19,8 @@ use highwater_core::ids::{
 };
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{
-    Acks, BackupRestorePolicy, LeaderAssignment, LostRange, Producers, Replica, ReplicaEffect, ReplicaInput,
-    ReplicaRecovery, ReplicaReply, ReplicaSettings,
+    Acks, BackupRestorePolicy, LeaderAssignment, LostRange, Producers, RecoveredLog, Replica, ReplicaEffect,
+    ReplicaInput, ReplicaRecovery, ReplicaReply, ReplicaSettings,
 };
 use highwater_core::retention::{RetentionLimits, SegmentSummary};
 use highwater_core::tier::{ManifestPointer, ProducerSnapshot};
@@ -105,6 +105,12 @@ impl MemoryLog {
         self.batches.last().map_or(self.start, |batch| batch.header.next_offset())
     }
 
+    fn recover(&self) -> RecoveredLog {
+        let mut recovery = ReplicaRecovery::from_log_start(self.start);
+        self.batches.iter().for_each(|batch| recovery.observe(&batch.header, batch.content).unwrap());
+        recovery.finish(self.end(), self.start)
+    }
+
     fn batches_between(&self, from: Offset, until: Offset) -> impl Iterator<Item = &StampedBatch> {
         self.batches.iter().filter(move |batch| (from..until).contains(&batch.header.last_offset()))
     }
@@ -170,15 +176,13 @@ impl UploadHarness {
         log: MemoryLog,
         pointer: ManifestPointer,
     ) -> Self {
-        let mut recovery = ReplicaRecovery::from_log_start(log.start);
-        log.batches.iter().for_each(|batch| recovery.observe(&batch.header, batch.content).unwrap());
         let replica_settings = ReplicaSettings {
             is_tiering_enabled: settings.is_tiered,
             backup: BackupRestorePolicy::IfDifferent,
             ..ReplicaSettings::default()
         };
         let mut harness = Self {
-            replica: Replica::new(PARTITION, BROKER, replica_settings, recovery.finish(log.end(), log.start)),
+            replica: Replica::new(PARTITION, BROKER, replica_settings, log.recover()),
             uploader: Uploader::new(PARTITION, store.objects().len() as u64),
             now: Now { mono: Instant::ZERO, wall: Timestamp(2_000) },
             is_store_offline: false,
@@ -275,9 +279,10 @@ impl UploadHarness {
                 self.input(ReplicaInput::Truncated { end: at, producers: Some(Producers::new()) });
             }
             ReplicaEffect::Reply { reply, .. } => self.replies.push(reply),
-            ReplicaEffect::Truncate { to, .. } => {
+            ReplicaEffect::Truncate { to, rebuild_producers, .. } => {
                 self.log.batches.retain(|batch| batch.header.next_offset() <= to);
-                self.input(ReplicaInput::Truncated { end: to, producers: None });
+                let producers = rebuild_producers.then(|| self.log.recover().producers);
+                self.input(ReplicaInput::Truncated { end: to, producers });
             }
             _ => {}
         }

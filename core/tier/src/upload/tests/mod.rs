@@ -17,8 +17,8 @@ use highwater_core::batch::TransactionMarker;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use highwater_core::replica::{
-    FetchPosition, FollowerFetch, Isolation, LeaderAssignment, LeaderFetchOutcome, LeaderFetchResult,
-    ListedOffset, LostRange, ReplicaInput, ReplicaReply,
+    EpochEnd, FetchPosition, FollowerFetch, Isolation, LeaderAssignment, LeaderFetchOutcome,
+    LeaderFetchResult, ListedOffset, LostRange, ReplicaInput, ReplicaReply,
 };
 use highwater_core::retention::RetentionLimits;
 use highwater_core::tier::{ManifestPointer, PointerKind};
@@ -179,6 +179,34 @@ fn producer_state_and_epochs_survive_segment_deletion_restart_and_reassignment()
         other.elect(4);
         assert!(is_duplicate(&other.produce(single_record_batch(Some((7, 0))))));
     }
+}
+
+/// Seed 1065009 of the whole nodes found the producer that received `OUT_OF_ORDER_SEQUENCE_NUMBER`.
+#[test]
+fn a_truncation_does_not_bring_back_a_sequence_number_from_before_a_trim() {
+    let mut harness = UploadHarness::leader(tiered_settings());
+    harness.produce(single_record_batch(Some((7, 0))));
+    harness.produce_records(9);
+    harness.run();
+    harness.produce(single_record_batch(Some((7, 1))));
+    harness.produce_records(3);
+    harness.input(ReplicaInput::DeleteRecords { token: Token(2), before: Offset(12) });
+    harness.produce(single_record_batch(Some((8, 0))));
+
+    harness.follow(1);
+    let (leader, position) = harness.replica.fetch_position().unwrap();
+    let (leader_epoch, offset, last_epoch) = (position.leader_epoch, position.offset, position.last_epoch);
+    let outcome = LeaderFetchOutcome::Diverging(EpochEnd { epoch: LeaderEpoch(0), end: Offset(14) });
+    harness.input(ReplicaInput::Replicate(LeaderFetchResult {
+        leader,
+        leader_epoch,
+        offset,
+        last_epoch,
+        outcome,
+    }));
+    harness.elect(2);
+    let reply = harness.produce(single_record_batch(Some((7, 2))));
+    assert_eq!(harness.replica.log_end(), Offset(15), "{reply:?}");
 }
 
 #[test]
