@@ -109,6 +109,9 @@ struct MemberIncarnation {
     /// by a successful commit in the current epoch, and cleared by any request after which the simulator looks
     /// up the coordinator again.
     is_same_node: bool,
+    /// Whether a join has timed out since the last successful heartbeat in a later epoch. The coordinator may process
+    /// that join after the one that succeeded, which gives the member an epoch that it never learns.
+    has_abandoned_join: bool,
     /// The member epoch in which the coordinator accepted the member's latest subscription. Descriptions of the
     /// group in this epoch or earlier may still show an older subscription.
     subscription_epoch: i32,
@@ -465,6 +468,7 @@ impl SimMember {
         reply: Option<GroupReply>,
     ) -> ErrorCode {
         let epoch_before = self.incarnation.membership.epoch;
+        self.incarnation.has_abandoned_join |= epoch_before == 0 && reply.is_none();
         let membership = &mut self.incarnation.membership;
         let update = match &mut self.protocol {
             MemberProtocol::Classic(classic) => {
@@ -487,6 +491,7 @@ impl SimMember {
             incarnation.subscription_epoch = incarnation.membership.epoch;
         }
         if update.is_heartbeat {
+            incarnation.has_abandoned_join &= epoch_before == 0;
             if !update.may_owe_revocation {
                 incarnation.reconciled_at = sent;
             }
@@ -539,7 +544,12 @@ impl SimMember {
         match code {
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::FencedInstanceId => {
                 // O53: the coordinator must not remove a member that meets its deadlines.
-                if self.incarnation.is_same_node && context.now < self.incarnation.safe_until {
+                let may_have_rejoined =
+                    code == ErrorCode::FencedMemberEpoch && self.incarnation.has_abandoned_join;
+                if self.incarnation.is_same_node
+                    && !may_have_rejoined
+                    && context.now < self.incarnation.safe_until
+                {
                     let remaining = self.incarnation.safe_until.since(context.now);
                     context.history.report_violation(
                         "O53",
