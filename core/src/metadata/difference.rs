@@ -60,7 +60,10 @@ impl MetadataImage {
         records.extend(self.healing().changes_since(before.healing()));
         records.extend(self.membership().changes_since(before.membership()));
         records.extend(self.evidence_changes_since(before));
-        records.extend(self.failures.changes_since(&before.failures));
+        records.extend(self.generation_changes_since(&before.directory_generations));
+        records.extend(self.failures.changes_since(&before.failures, |partition, broker, epoch| {
+            self.is_current_replica(partition, broker, epoch)
+        }));
         records.extend(self.disks.changes_since(&before.disks));
         records.extend(self.security().changes_since(before.security()).into_iter().map(Record::Security));
         records.extend(self.mirrors().changes_since(before.mirrors()).into_iter().map(Record::Mirror));
@@ -244,6 +247,14 @@ mod tests {
             let replayed = image.replayed(&after.changes_since(&image));
             assert_eq!(replayed.failed_replicas().count(), 0, "{clearing_record:?}");
         }
+        let partition = topic_partition(id, 0);
+        let removed = PartitionState { replicas: vec![two], ..state.elect(two) };
+        let added_again = PartitionState { replicas: vec![one, two], ..removed.elect(two) };
+        let after =
+            image.replayed(&[removed, added_again].map(|state| Record::PartitionChange { partition, state }));
+        let replayed = image.replayed(&after.changes_since(&image));
+        assert_eq!(replayed.failures, after.failures, "a snapshot hides that the replica was recreated");
+
         let same = Record::RegisterBroker { id: one, registration: registration(5) };
         assert!(
             image.replayed(&[same]).is_replica_failed(topic_partition(id, 0), one),

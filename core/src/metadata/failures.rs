@@ -19,7 +19,7 @@ pub(super) struct ReportedHealth {
     pub(super) epoch: BrokerEpoch,
     pub(super) is_failed: bool,
     /// The sequence number of this health report among the replica's reports in one broker epoch. It identifies
-    /// a report that arrives late.
+    /// a report that arrives late. Reports start at 1, and 0 removes the entry.
     pub(super) sequence: u32,
 }
 
@@ -41,7 +41,11 @@ impl ReplicaFailures {
     }
 
     pub(super) fn set(&mut self, partition: TopicPartition, broker: BrokerId, health: ReportedHealth) {
-        self.0.insert((partition, broker), health);
+        if health.sequence == 0 {
+            self.0.remove(&(partition, broker));
+        } else {
+            self.0.insert((partition, broker), health);
+        }
     }
 
     /// Removes a broker's health reports unless they were made in the broker's current epoch, `registered`.
@@ -82,15 +86,29 @@ impl ReplicaFailures {
     }
 
     /// Returns the metadata records that transform the replica health reports in `before` into these. They must
-    /// be replayed after the broker and topic changes, which are the only changes that remove health reports.
-    pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
-        let is_new = |(partition, broker, health): &(TopicPartition, BrokerId, ReportedHealth)| {
-            before.0.get(&(*partition, *broker)) != Some(health)
-        };
-        self.iter()
-            .filter(is_new)
-            .map(|(partition, broker, health)| record(partition, broker, health))
-            .collect()
+    /// be replayed after the broker and topic changes, which remove the reports that `is_current` rejects.
+    pub(super) fn changes_since(
+        &self,
+        before: &Self,
+        is_current: impl Fn(TopicPartition, BrokerId, BrokerEpoch) -> bool,
+    ) -> Vec<Record> {
+        let mut records = Vec::new();
+        for (partition, broker, health) in before.iter() {
+            // The replica was removed and then assigned again, which the difference of its partition does not show.
+            if !self.0.contains_key(&(partition, broker)) && is_current(partition, broker, health.epoch) {
+                records.push(record(
+                    partition,
+                    broker,
+                    ReportedHealth { is_failed: false, sequence: 0, ..health },
+                ));
+            }
+        }
+        for (partition, broker, health) in self.iter() {
+            if before.0.get(&(partition, broker)) != Some(&health) {
+                records.push(record(partition, broker, health));
+            }
+        }
+        records
     }
 }
 

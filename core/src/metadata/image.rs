@@ -600,11 +600,19 @@ impl MetadataImage {
         self.failures.retain_replicas(partition, &state.replicas);
     }
 
+    /// Whether `broker` is registered with `epoch`, and has a replica of `partition`.
+    pub(super) fn is_current_replica(
+        &self,
+        partition: TopicPartition,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    ) -> bool {
+        self.broker(broker).is_some_and(|registration| registration.epoch == epoch)
+            && self.partition(partition).is_some_and(|state| state.replicas.contains(&broker))
+    }
+
     fn replay_replica_health(&mut self, partition: TopicPartition, broker: BrokerId, health: ReportedHealth) {
-        let is_registered =
-            self.broker(broker).is_some_and(|registration| registration.epoch == health.epoch);
-        let is_replica = self.partition(partition).is_some_and(|state| state.replicas.contains(&broker));
-        if is_registered && is_replica {
+        if self.is_current_replica(partition, broker, health.epoch) {
             self.failures.set(partition, broker, health);
         }
     }
