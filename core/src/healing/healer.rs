@@ -62,6 +62,7 @@ pub struct Healer {
     downtimes: Downtimes,
     reports: SortedMap<BrokerId, ReceivedReport>,
     cancelled_at: SortedMap<TopicPartition, Instant>,
+    failed_at: SortedMap<(TopicPartition, BrokerId), Instant>,
     term: Option<ActiveTerm>,
 }
 
@@ -78,6 +79,8 @@ pub struct ClusterSnapshot {
     /// The recent reports of the brokers' current processes.
     pub(super) reports: SortedMap<BrokerId, Arc<StorageReport>>,
     pub(super) expired_cancellations: SortedSet<TopicPartition>,
+    /// The replicas whose logs have been failed for the healing delay.
+    pub(super) lost_logs: SortedSet<(TopicPartition, BrokerId)>,
 }
 
 impl Healer {
@@ -89,6 +92,10 @@ impl Healer {
             .retain(|partition, _| image.healing().mark(*partition) == Some(HealingMark::Cancelled));
         for (partition, _) in image.healing().marks().filter(|(_, mark)| *mark == HealingMark::Cancelled) {
             self.cancelled_at.entry(partition).or_insert(now);
+        }
+        self.failed_at.retain(|(partition, broker), _| image.is_replica_failed(*partition, *broker));
+        for replica in image.failed_replicas() {
+            self.failed_at.entry(replica).or_insert(now);
         }
     }
 
@@ -166,9 +173,13 @@ impl Healer {
         // The image may be newer than the last one that the host has applied.
         let mut downtimes = self.downtimes.clone();
         downtimes.observe(now, &image, &[]);
+        let policy = image.healing_policy(context.node, context.static_config);
+        let has_been_failed_for_delay =
+            |replica: &_| self.failed_at.get(replica).is_some_and(|at| now.since(*at) >= policy.delay);
         ClusterSnapshot {
             now,
-            policy: image.healing_policy(context.node, context.static_config),
+            lost_logs: image.failed_replicas().filter(has_been_failed_for_delay).collect(),
+            policy,
             config,
             downtimes,
             active_for: self.term.map_or(Duration::ZERO, |term| now.since(term.since)),

@@ -73,7 +73,7 @@ impl ClusterSnapshot {
         if self.policy.mode == HealingMode::Off && without.is_none() {
             deficits.retain(|deficit| deficit.running.is_some());
         }
-        deficits.sort_by_key(|deficit| (deficit.reason, deficit.state.isr.len()));
+        deficits.sort_by_key(|deficit| (deficit.reason.priority(), deficit.state.isr.len()));
 
         let mut slots = MoveSlots::new(&deficits);
         let mut actions: Vec<_> =

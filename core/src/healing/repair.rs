@@ -73,6 +73,8 @@ impl<'a> RepairPlanner<'a> {
         };
         let reason = if replicas.iter().any(|broker| self.nodes.is_lost(*broker)) {
             MoveReason::NodeDown
+        } else if replicas.iter().any(|broker| self.nodes.is_replica_lost(partition, *broker)) {
+            MoveReason::FailedLog
         } else if let Some(reason) = running {
             reason
         } else if replicas.len() < self.intended_replicas(topic)
@@ -146,7 +148,9 @@ impl<'a> RepairPlanner<'a> {
         }
         let mut replicas = state.original_replicas();
         let outcome = match deficit.reason {
-            MoveReason::NodeDown => self.replace_lost_replicas(deficit, &mut replicas),
+            MoveReason::NodeDown | MoveReason::FailedLog => {
+                self.replace_lost_replicas(deficit, &mut replicas)
+            }
             MoveReason::TooFewReplicas => self.add_replicas(deficit, &mut replicas),
             MoveReason::SharedRack => self.separate_racks(deficit, &mut replicas),
         };
@@ -183,7 +187,7 @@ impl<'a> RepairPlanner<'a> {
         let state = deficit.state;
         let mut reusable = deficit.usable_targets.clone();
         // A move continues until its old replica is in sync again. A mere return of the node does not end it.
-        if deficit.running == Some(MoveReason::NodeDown) {
+        if matches!(deficit.running, Some(MoveReason::NodeDown | MoveReason::FailedLog)) {
             for replica in replicas.iter_mut() {
                 if state.removing.contains(replica) && !self.nodes.is_in_sync(state, *replica) {
                     *replica = reusable.pop().unwrap_or(*replica);
@@ -192,10 +196,10 @@ impl<'a> RepairPlanner<'a> {
         }
         let mut outcome = Ok(());
         for position in 0..replicas.len() {
-            if !self.nodes.is_lost(replicas[position]) {
+            if !self.nodes.is_replica_lost(deficit.partition, replicas[position]) {
                 continue;
             }
-            let target = if self.nodes.is_drained(replicas[position]) {
+            let target = if self.nodes.is_in_maintenance(replicas[position]) {
                 Err(Obstacle::Drained)
             } else {
                 reusable.pop().map_or_else(|| self.choose_target(deficit, replicas), Ok)

@@ -7,8 +7,8 @@ use crate::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The reason why the controller moves a partition, most urgent first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The reason why the controller moves a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveReason {
     /// A replica is on a node that has been down for the healing delay.
@@ -17,6 +17,19 @@ pub enum MoveReason {
     TooFewReplicas,
     /// Two replicas share a rack while another rack has none.
     SharedRack,
+    /// A replica's log has been offline for the healing delay, although its node runs.
+    FailedLog,
+}
+
+impl MoveReason {
+    /// Returns the rank in which moves start, 0 being the most urgent.
+    pub(crate) const fn priority(self) -> u8 {
+        match self {
+            Self::NodeDown | Self::FailedLog => 0,
+            Self::TooFewReplicas => 1,
+            Self::SharedRack => 2,
+        }
+    }
 }
 
 impl fmt::Display for MoveReason {
@@ -25,6 +38,7 @@ impl fmt::Display for MoveReason {
             Self::NodeDown => "node down",
             Self::TooFewReplicas => "too few replicas",
             Self::SharedRack => "shared rack",
+            Self::FailedLog => "failed log",
         })
     }
 }

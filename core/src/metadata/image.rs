@@ -226,7 +226,6 @@ impl MetadataImage {
 
     /// Returns the replicas whose logs are currently marked as failed. Replicas that have recovered are
     /// omitted.
-    #[cfg(test)]
     pub(crate) fn failed_replicas(&self) -> impl Iterator<Item = (TopicPartition, BrokerId)> {
         let failed = self.failures.iter().filter(|(_, _, health)| health.is_failed);
         failed.map(|(partition, broker, _)| (partition, broker))

@@ -167,6 +167,30 @@ fn a_drained_node_is_not_replaced() {
 }
 
 #[test]
+fn a_node_that_dies_during_its_decommissioning_is_replaced() {
+    let mut healing = HealingHarness::new("----", &[&[1, 2, 3]]);
+    healing.set("2", DRAINED, "true");
+    let mut membership = healing.cluster.harness.image().membership().clone();
+    membership.decommissioning.insert(BrokerId(2));
+    healing.commit(vec![Record::Membership(Box::new(membership))]);
+    healing.lose(&[2]);
+    assert_eq!(healing.replicas_after_round(), "123>143");
+}
+
+#[test]
+fn a_failed_log_on_a_running_node_is_replaced_after_the_delay() {
+    let mut healing = HealingHarness::new("----", &[&[1, 2, 3]]);
+    healing.cluster.report_log_health(2, true).unwrap();
+    healing.advance(DELAY_SECONDS - 1);
+    assert_eq!(healing.replicas_after_round(), "123");
+    healing.advance(1);
+    assert_eq!(healing.replicas_after_round(), "123>143");
+    assert_eq!(healing.round().moves[0].reason.to_string(), "failed log");
+    healing.set_isr(&[1, 3, 4]);
+    assert_eq!(healing.replicas_after_round(), "143");
+}
+
+#[test]
 fn an_outage_moves_nothing_but_replaced_nodes_do_not_count() {
     let mut healing = HealingHarness::new("-----", &[&[1, 2, 3]]);
     healing.lose(&[2, 3]);
