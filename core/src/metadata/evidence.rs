@@ -67,7 +67,7 @@ impl MetadataImage {
         self.evidence.get(&partition).is_some_and(|evidence| evidence.unverified.contains(&broker))
     }
 
-    /// Whether `broker` is in the partition's ELR, but has returned with an older copy of its data directory.
+    /// Whether `broker` is in the partition's ELR, but [a newer log](ElectionEvidence::outdated) is known to have existed.
     pub fn is_outdated(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.evidence.get(&partition).is_some_and(|evidence| evidence.outdated.contains(&broker))
     }
@@ -86,39 +86,64 @@ impl MetadataImage {
         })
     }
 
-    /// Records the leader epoch of `state` if it stems from an unclean election. Must run before `state` is stored.
-    pub(super) fn track_unclean_election(&mut self, partition: TopicPartition, state: &PartitionState) {
-        if self.may_lose_records(partition, state) && self.supports_redundancy() {
+    /// Updates the evidence if `state` stems from an election. Must run before `state` is stored.
+    pub(super) fn track_election(&mut self, partition: TopicPartition, state: &PartitionState) {
+        let is_unclean = self.may_lose_records(partition, state);
+        let behind = state.leader.map(|winner| self.unverified_behind(partition, winner)).unwrap_or_default();
+        if (is_unclean || !behind.is_empty()) && self.supports_redundancy() {
             let mut evidence = self.election_evidence(partition);
-            evidence.unclean_epoch = Some(state.leader_epoch);
+            if is_unclean {
+                evidence.unclean_epoch = Some(state.leader_epoch);
+            }
+            evidence.outdated.extend(behind);
             self.replay_evidence(partition, evidence);
         }
     }
 
+    /// Returns the unverified replicas that have reported less than `winner`, and are not outdated yet.
+    ///
+    /// The records that they lack may be committed, and the next election may not see the winner's log. They must
+    /// nevertheless stay in the ELR, because the winner may lose its log in a power cut.
+    fn unverified_behind(&self, partition: TopicPartition, winner: BrokerId) -> Vec<BrokerId> {
+        let log_of = |id| self.reported_log(partition, id)?.log.as_ref();
+        let Some(winner_log) = log_of(winner) else { return Vec::new() };
+        let is_behind =
+            |log: &LogSummary| log.end < winner_log.end || log.last_epoch() < winner_log.last_epoch();
+        let ElectionEvidence { mut unverified, outdated, .. } = self.election_evidence(partition);
+        unverified.retain(|id| !outdated.contains(id) && log_of(*id).is_some_and(is_behind));
+        unverified
+    }
+
     /// Whether a new process of `broker` has started on a copy of its data directory that predates the broker's
-    /// last active registration. A broker persists its epoch before it becomes active, so no crash explains an
-    /// older one. A missing epoch proves nothing, because a power cut clears it.
-    pub fn is_rollback(&self, broker: BrokerId, incarnation: &[u8; 16], directory_id: &[u8; 16]) -> bool {
-        let is_restart = self
-            .broker(broker)
-            .is_some_and(|before| before.directory_id == *directory_id && before.incarnation != *incarnation);
-        let epochs = persisted_epoch_of(incarnation).zip(self.last_active_epoch(broker));
-        is_restart && epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0))
+    /// last active registration or its last [generation](super::directory_generation). A broker persists both before
+    /// the controller relies on them, so no crash explains an older one. A missing epoch proves nothing, because a
+    /// power cut clears it.
+    pub fn is_rollback(&self, broker: BrokerId, new: &BrokerRegistration) -> bool {
+        let is_restart = self.broker(broker).is_some_and(|before| {
+            before.directory_id == new.directory_id && before.incarnation != new.incarnation
+        });
+        let epochs = persisted_epoch_of(&new.incarnation).zip(self.last_active_epoch(broker));
+        let has_older_epoch =
+            epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0));
+        is_restart && (has_older_epoch || self.has_older_generation(broker, &new.features))
+    }
+
+    /// Iterates over the leaderless partitions in which `broker` is outdated.
+    fn outdated_leaderless(&self, broker: BrokerId) -> impl Iterator<Item = &PartitionState> {
+        let outdated = self.evidence.iter().filter(move |(_, evidence)| evidence.outdated.contains(&broker));
+        outdated
+            .filter_map(|(partition, _)| self.partition(*partition))
+            .filter(|state| state.leader.is_none())
     }
 
     /// Returns the number of leaderless partitions whose only replica is on `broker`, and is outdated.
     pub fn count_outdated_sole_replicas(&self, broker: BrokerId) -> usize {
-        let outdated = self.evidence.iter().filter(|(_, evidence)| evidence.outdated.contains(&broker));
-        let states = outdated.filter_map(|(partition, _)| self.partition(*partition));
-        states.filter(|state| state.leader.is_none() && state.replicas.len() == 1).count()
+        self.outdated_leaderless(broker).filter(|state| state.replicas.len() == 1).count()
     }
 
     /// Returns the other replicas that are offline in the leaderless partitions in which `broker` is outdated.
     pub fn replicas_awaited_by(&self, broker: BrokerId) -> SortedSet<BrokerId> {
-        let outdated = self.evidence.iter().filter(|(_, evidence)| evidence.outdated.contains(&broker));
-        outdated
-            .filter_map(|(partition, _)| self.partition(*partition))
-            .filter(|state| state.leader.is_none())
+        self.outdated_leaderless(broker)
             .flat_map(|state| state.replicas.iter().copied())
             .filter(|id| *id != broker && !self.broker(*id).is_some_and(|other| other.is_active()))
             .collect()

@@ -585,7 +585,7 @@ impl MetadataImage {
     }
 
     fn replay_partition_change(&mut self, partition: TopicPartition, state: &PartitionState) {
-        self.track_unclean_election(partition, state);
+        self.track_election(partition, state);
         let before = self.topic_mut(partition.topic_id).partitions.get_mut(&partition.partition);
         let before = before.unwrap_or_else(|| panic!("{partition:?} does not exist"));
         assert!(

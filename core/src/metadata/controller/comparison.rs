@@ -105,20 +105,6 @@ impl<'a> LogComparison<'a> {
         candidates.into_iter().find(is_longest)
     }
 
-    /// Returns the unverified members of the ELR that have reported less than `winner`. They must leave the ELR,
-    /// because the records that they lack may be committed, and the next election may not see the winner's log.
-    pub(super) fn unverified_behind(&self, winner: BrokerId) -> Vec<BrokerId> {
-        let Some(winner_log) = self.log(winner) else { return Vec::new() };
-        let is_behind =
-            |log: &LogSummary| log.end < winner_log.end || log.last_epoch() < winner_log.last_epoch();
-        let may_stay = |id: BrokerId| {
-            let log = self.image.reported_log(self.partition, id).and_then(|report| report.log.as_ref());
-            let is_unverified = self.image.is_unverified(self.partition, id);
-            guard!(EligibleLogVerified, !is_unverified || !log.is_some_and(is_behind))
-        };
-        self.state.elr.iter().copied().filter(|id| !may_stay(*id)).collect()
-    }
-
     /// Iterates over the available replicas whose reports are still to come. A broker with a stalled disk may
     /// never report.
     pub(super) fn unreported(&self) -> impl Iterator<Item = BrokerId> {

@@ -329,10 +329,8 @@ impl<'a> PartitionChange<'a> {
                     after.elr.clear();
                 }
                 if !after.isr.contains(&leader) {
-                    let incomplete = self.compare_logs(after).map(|logs| logs.unverified_behind(leader));
-                    let incomplete = incomplete.unwrap_or_default();
                     after.isr = vec![leader];
-                    after.elr.retain(|broker| *broker != leader && !incomplete.contains(broker));
+                    after.elr.retain(|broker| *broker != leader);
                 }
                 after.leader = Some(leader);
                 after.last_leader = None;

@@ -289,20 +289,40 @@ fn a_killed_replica_yields_only_to_a_log_that_has_all_its_committed_records() {
     }
 }
 
-/// Seed 1070042 of the direct driver found the replica that stayed eligible.
-#[test]
-fn a_killed_replica_stays_eligible_only_if_it_has_all_records_of_the_winner() {
-    for (end, after_election, next_leader) in [(10, "1 1 -", None), (20, "1 1 2", Some(2))] {
-        let mut cluster = ClusterHarness::new(2, &[("min.insync.replicas", "2")]);
-        cluster.harness.create_one(assigned("t", &[(0, &[1, 2])]));
-        cluster.fence(&[2]);
-        cluster.fence(&[1]);
-        cluster.register_after_kill(1);
-        cluster.register_after_kill(2);
-        cluster.return_with(1, log(&[(0, 0)], 20));
-        cluster.return_with(2, log(&[(0, 0)], end));
-        assert_eq!(cluster.partition_summary(), after_election);
+/// Kills both replicas of a partition. Broker 1 returns with 20 records and leads, and broker 2 with `end` records.
+fn elect_broker_1_after_kills(end: i64) -> ClusterHarness {
+    let mut cluster = ClusterHarness::new(2, &[("min.insync.replicas", "2")]);
+    cluster.harness.create_one(assigned("t", &[(0, &[1, 2])]));
+    cluster.fence(&[2]);
+    cluster.fence(&[1]);
+    cluster.register_after_kill(1);
+    cluster.register_after_kill(2);
+    cluster.return_with(1, log(&[(0, 0)], 20));
+    cluster.return_with(2, log(&[(0, 0)], end));
+    assert_eq!(cluster.partition_summary(), "1 1 2");
+    cluster
+}
 
+/// Seed 106710 of the whole nodes left the winner as the only eligible replica, with an empty log.
+#[test]
+fn a_winner_that_loses_power_waits_for_the_replica_that_it_has_beaten() {
+    let mut cluster = elect_broker_1_after_kills(10);
+    cluster.fence(&[2]);
+    cluster.fence(&[1]);
+    cluster.register(1, 3, PreviousShutdown::Unclean, false).unwrap();
+    cluster.return_with(1, log(&[], 0));
+    cluster.finish_waiting(1);
+    assert_eq!(cluster.partition_summary(), "0 - 2");
+
+    cluster.return_with(2, log(&[(0, 0)], 10));
+    assert_eq!(cluster.leader(), Some(2));
+}
+
+/// Seed 1070042 of the direct driver found the shorter replica that led alone.
+#[test]
+fn a_killed_replica_leads_without_the_winner_only_if_it_has_all_its_records() {
+    for (end, next_leader) in [(10, None), (20, Some(2))] {
+        let mut cluster = elect_broker_1_after_kills(end);
         cluster.fence(&[1]);
         cluster.report_log(2, log(&[(0, 0)], end));
         cluster.finish_waiting(2);

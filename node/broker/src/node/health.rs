@@ -104,8 +104,8 @@ impl Node {
             return Some(NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy));
         }
         (!awaited.is_empty()).then(|| {
-            let problem = "it has started on an older copy of its data directory, so partitions stay without a leader \
-                           until their other replicas return";
+            let problem = "it has started on an older copy of its data directory, or with shorter logs than another \
+                           replica had, so partitions stay without a leader until their other replicas return";
             let remedy = format!(
                 "Start {}. If that is impossible, `highwater cluster elect --all --unclean` shows what an election \
                  would lose.",

@@ -39,8 +39,8 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
                 topic,
                 partition = index,
                 leader = ?after.leader.map(|leader| leader.0),
-                "unclean election: the last complete replica was rolled back, so the records that only its newer data \
-                 directory had may be lost"
+                "unclean election: the last complete replica was rolled back or has lost its tail, so the records that \
+                 only it had may be lost"
             );
             elected += 1;
             continue;

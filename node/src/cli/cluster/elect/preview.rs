@@ -77,8 +77,8 @@ pub(super) async fn add_log_ends(
     let nodes = Vec::from_iter(outdated.iter().map(|id| format!("node {id}"))).join(" and ");
     Ok((!outdated.is_empty()).then(|| {
         format!(
-            "{nodes} had all records, but has since started on an older copy of the data directory. If the newer \
-             directory still exists, restart the node on it. Also start any replicas whose ends are unknown: the \
+            "{nodes} had all records, but has since started on an older copy of the data directory, or with shorter \
+             logs than another replica had. If a newer directory exists, restart the node on it. Also start any replicas whose ends are unknown: the \
              controller then compares the logs and elects a leader"
         )
     }))
