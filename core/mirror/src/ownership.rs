@@ -194,6 +194,11 @@ impl TargetTopics {
         !names.is_empty()
     }
 
+    /// Whether a topic exists that was, or may have been, promoted from the source.
+    pub(crate) const fn has_topic_in_use(&self) -> bool {
+        self.has_promoted_topic || self.has_unattributed_promotion()
+    }
+
     const fn has_unattributed_promotion(&self) -> bool {
         !self.forgotten_promotions.is_empty()
     }
@@ -278,7 +283,7 @@ impl TargetTopics {
         if self.origin_of_subject(subject).is_some() {
             return !self.is_subject_following(subject);
         }
-        self.has_promoted_topic || self.has_unattributed_promotion()
+        self.has_topic_in_use()
     }
 
     fn origin_of_subject(&self, subject: &str) -> Option<TopicOrigin> {

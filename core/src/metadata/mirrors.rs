@@ -210,6 +210,9 @@ pub enum CopiedRule {
     MigratedWithoutAcls(String),
     /// A migrated topic, and the `--exclude-groups` pattern that its mirror had when that mirror was deleted.
     ExcludedGroups(TopicId, String),
+    /// A copied grant that an operator has deleted, and that mirrors no longer follow. Copying it again needs a
+    /// decision. Occurs only in a [`SourceHistory`].
+    RevokedGrant(Acl),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

@@ -83,7 +83,7 @@ impl SyncDraft<'_> {
     /// Iterates over the copied grants that an operator has deleted.
     fn revoked_grants(&self) -> impl Iterator<Item = &Acl> {
         self.copied_rules.iter().chain(self.copied_by_siblings.iter()).filter_map(|rule| {
-            let CopiedRule::Acl(acl) = rule else { return None };
+            let (CopiedRule::Acl(acl) | CopiedRule::RevokedGrant(acl)) = rule else { return None };
             (acl.permission == Permission::Allow && !self.image().security().acls.contains(acl))
                 .then_some(acl)
         })

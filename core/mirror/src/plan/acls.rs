@@ -12,11 +12,12 @@ use super::acl_guard::AclGuard;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
+use super::history::source_record;
 use crate::catalog::fence_acl;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
-use highwater_core::metadata::{CopiedRule, Record};
+use highwater_core::metadata::{CopiedRule, Record, SourceRecord};
 use highwater_core::security::{
     Acl, Authorizer, Operation, PatternType, Permission, Resource, ResourceType, SecurityRecord, WILDCARD,
 };
@@ -329,6 +330,16 @@ impl SyncDraft<'_> {
         self.copied_rules.contains(&CopiedRule::Acl(acl.clone()))
     }
 
+    /// Whether an operator has deleted `acl`, a copied grant that the mirror is about to stop following. The source
+    /// may add it again, and an exclusion may end. A standby follows the source in both cases.
+    fn is_revoked_grant(&self, acl: &Acl) -> bool {
+        let image = self.image();
+        acl.permission == Permission::Allow
+            && !image.security().acls.contains(acl)
+            && image.supports_redundancy()
+            && !image.mirrors().is_standby(self.name)
+    }
+
     fn change_acls(&mut self, changes: Vec<(Acl, bool)>, excluded: &SortedSet<Acl>) {
         if self.mirror.is_paused && !changes.is_empty() {
             for (acl, _) in changes.iter().filter(|(acl, is_present)| !is_present && excluded.contains(acl)) {
@@ -347,6 +358,14 @@ impl SyncDraft<'_> {
             let rule = CopiedRule::Acl(acl.clone());
             // The ACL is still recorded as copied, so that it stays deleted after the other mirror is deleted.
             let was_removed_here = is_present && self.copied_by_siblings.contains(&rule);
+            if !is_present && self.is_revoked_grant(&acl) {
+                let revoked = CopiedRule::RevokedGrant(acl.clone());
+                self.records.push(source_record(SourceRecord::Rule(
+                    self.mirror.cluster_id.clone(),
+                    revoked,
+                    true,
+                )));
+            }
             if !was_removed_here {
                 self.records.push(Record::Security(SecurityRecord::Acl(acl, is_present)));
             }

@@ -15,7 +15,7 @@ use highwater_core::metadata::{
     CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
     SourceRecord, ValueOwner,
 };
-use highwater_core::security::Permission;
+use highwater_core::security::{Permission, ResourceType};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of source clusters that have a mirror or a history.
@@ -56,8 +56,23 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
     };
     for rule in history.rules_of(cluster_id) {
         match rule {
-            CopiedRule::Acl(acl) if !image.security().acls.contains(acl) => {
-                report("ACLs that were deleted here, and that a mirror may copy again", acl.to_string());
+            CopiedRule::Acl(acl) | CopiedRule::RevokedGrant(acl) if !image.security().acls.contains(acl) => {
+                // The user of such a grant could give itself access to the promoted topics.
+                let is_cluster_grant =
+                    acl.resource_type == ResourceType::Cluster && acl.permission == Permission::Allow;
+                if is_cluster_grant && topics.has_topic_in_use() {
+                    report(
+                        "Grants on the cluster that stay revoked while a promoted topic exists",
+                        acl.to_string(),
+                    );
+                    let revoked = CopiedRule::RevokedGrant(acl.clone());
+                    if *rule == revoked {
+                        continue;
+                    }
+                    records.push(SourceRecord::Rule(cluster_id.to_owned(), revoked, true));
+                } else {
+                    report("ACLs that were deleted here, and that a mirror may copy again", acl.to_string());
+                }
             }
             CopiedRule::Acl(acl) if topics.is_used_after_migration(acl) => {
                 report("ACLs that become this cluster's own", acl.to_string());

@@ -302,6 +302,37 @@ fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_repeated_copy_dif
 }
 
 #[test]
+fn a_deleted_grant_needs_a_decision_after_the_source_replaces_it_or_is_forgotten() {
+    let grant = Acl { permission: Allow, operation: All, resource_type: Cluster, ..fence_acl(CLUSTER_NAME) };
+    let replace = |migration: &mut Migration| {
+        migration.source.set(&grant, false);
+        migration.follow(MIRROR_NAME);
+        migration.source.set(&grant, true);
+    };
+    let forget = |migration: &mut Migration| {
+        migration.make_writable(TOPICS[0]);
+        for name in [MIRROR_NAME, "second"] {
+            migration.commit(plan::delete(&migration.image, name, true));
+        }
+        for _ in 0..2 {
+            migration.commit(plan::forget(&migration.image, &mirror().cluster_id));
+        }
+        migration.commit(plan::create(&migration.image, MIRROR_NAME, &mirror()));
+    };
+    for interlude in [&replace as &dyn Fn(&mut Migration), &forget] {
+        let mut migration = Migration::new(0);
+        migration.source.set(&grant, true);
+        migration.follow(MIRROR_NAME);
+        migration.image =
+            migration.image.replayed(&[Record::Security(SecurityRecord::Acl(grant.clone(), false))]);
+        interlude(&mut migration);
+        let findings = migration.follow(MIRROR_NAME);
+        assert!(!migration.image.security().acls.contains(&grant));
+        assert!(findings.iter().any(|it| it.decision() == Some(Decision::Acls)), "{findings:?}");
+    }
+}
+
+#[test]
 fn a_grant_that_only_the_target_has_needs_a_decision_in_a_failback() {
     for (resource_type, name) in [(Topic, "a1"), (Group, "readers"), (Cluster, CLUSTER_NAME)] {
         let grant = Acl { permission: Allow, operation: Describe, resource_type, ..fence_acl(name) };
