@@ -255,10 +255,15 @@ impl Contents {
         self
     }
 
-    /// Adopts the settings and deletions of `target`, so that an import only adds what the target lacks.
-    pub(super) fn with_overrides_from(mut self, target: &Self) -> Self {
+    /// Omits the settings of the registry and of the contexts that `target` has, so that an import leaves them unchanged.
+    pub(super) fn omit_shared_settings(&mut self, target: &Self) {
         self.global = None;
         self.contexts.retain(|prefix, _| !target.contexts.contains_key(prefix));
+    }
+
+    /// Adopts the settings and deletions of `target`, so that an import only adds what the target lacks.
+    pub(super) fn with_overrides_from(mut self, target: &Self) -> Self {
+        self.omit_shared_settings(target);
         for (name, subject) in &mut self.subjects {
             let Some(present) = target.subjects.get(name).filter(|it| !it.versions.is_empty()) else {
                 continue;

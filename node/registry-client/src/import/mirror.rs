@@ -84,6 +84,11 @@ impl Copier {
         let mut desired = self.contents.clone().without_shared_modes();
         desired.retain_purged(&self.import.desired);
         let mut permitted = self.import.prepare(desired).await?;
+        let keeps_global_level =
+            !self.import.topics.is_registry_following() || self.has_own_subjects().await?;
+        if keeps_global_level {
+            permitted.omit_shared_settings(&self.import.present);
+        }
         let purged = self.import.withhold_purged(&mut permitted).await?;
         let mut referenced = BTreeSet::new();
         let pass = Pass::new(&self.import.target, &permitted, &self.import.present, Effect::Write);
@@ -128,10 +133,29 @@ impl Copier {
                 followed,
             },
             unresolved_ids,
-            deviations: self.deviations(&failed),
+            deviations: Vec::from_iter(
+                (keeps_global_level && self.has_other_global_level())
+                    .then(|| "the global level".to_owned())
+                    .into_iter()
+                    .chain(self.deviations(&failed)),
+            ),
             restrictive_mode: mode
                 .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })
+    }
+
+    /// Whether the target has live subjects that the source lacks, and that name no copy. They may depend on the
+    /// target's global level.
+    async fn has_own_subjects(&self) -> Result<bool, RegistryError> {
+        let Import { target, desired, topics, .. } = &self.import;
+        let is_own = |name: &String| {
+            !desired.subjects.contains_key(name) && !topics.may_belong_to_copy(subject::split(name).1)
+        };
+        Ok(target.subjects(Deleted::Hidden).await?.iter().any(is_own))
+    }
+
+    fn has_other_global_level(&self) -> bool {
+        global_level(&self.import.desired) != global_level(&self.import.present)
     }
 
     /// Lists the source's ids and GUIDs in `subjects` that the target lacks, or has given to another schema.
@@ -289,13 +313,10 @@ impl Copier {
         Ok(())
     }
 
-    /// Lists the subjects and settings in which the last import left the target different from the source.
+    /// Lists the subjects in which the last import left the target different from the source.
     fn deviations(&self, failed: &BTreeMap<String, String>) -> Vec<String> {
-        let Import { desired, present, topics, .. } = &self.import;
+        let Import { desired, present, .. } = &self.import;
         let mut names = Vec::new();
-        if !topics.is_registry_following() && global_level(desired) != global_level(present) {
-            names.push("the global level".to_owned());
-        }
         for (name, local) in &present.subjects {
             let Some(remote) = desired.subjects.get(name) else { continue };
             let is_retained = !self.import.is_following(name);

@@ -56,6 +56,18 @@ fn a_registry_is_mirrored_with_its_ids_and_later_changes() {
 }
 
 #[test]
+fn a_target_with_its_own_subjects_keeps_its_global_level() {
+    let (source, target) = (broker(), broker());
+    source.run("schema level --set NONE").ok();
+    target.run("schema level --set FULL").ok();
+    register(&target, "own-value", "\"double\"");
+    register(&source, "same-value", "\"double\"");
+    mirror(&source, &target, "100ms");
+    until("the copy has the source's level", || target.run("schema level same-value").out.contains("NONE"));
+    assert!(query(&target, "schema level own-value").contains("FULL"));
+}
+
+#[test]
 fn a_read_only_registry_is_a_difference_on_a_standby() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders --partitions 1").ok();
