@@ -5,6 +5,7 @@
 //! the object store and for mirror sources.
 
 use crate::history::partitions_of;
+use crate::restore::LEADER_EPOCH_LEAP;
 use crate::sealed::{self, EnvelopeTag, FormatError};
 use crate::store::{Store, StoreError, list_parsed};
 use bytes::Bytes;
@@ -236,6 +237,16 @@ pub const fn is_restore_pending(image: &MetadataImage, generation: u32) -> bool 
 pub fn has_added_partitions(saved: &MetadataImage, current: &MetadataImage) -> bool {
     saved.topics().any(|old| {
         current.topic_by_id(old.id).is_some_and(|topic| topic.partition_count() > old.partition_count())
+    })
+}
+
+/// Whether a restored or an internal topic has appeared since the `saved` metadata. The next backup then ignores the
+/// backup interval. Only a backup shows the grants with which a topic was restored, and lets a restore find the
+/// uploads of the first schemas or offsets.
+pub fn has_new_restored_or_internal_topic(saved: &MetadataImage, current: &MetadataImage) -> bool {
+    current.topics().filter(|topic| saved.topic_by_id(topic.id).is_none()).any(|topic| {
+        topic.is_internal()
+            || topic.partitions.iter().any(|(_, state)| state.leader_epoch.0 >= LEADER_EPOCH_LEAP)
     })
 }
 

@@ -112,8 +112,10 @@ impl BackupWriter<'_> {
             && self.state.schedule.last().is_some()
             && self.state.schedule.may_save_deletion(now.mono, config.tiering.backup_interval)
             && backup::has_deleted_records(&self.state.saved, &image);
-        let skips_interval =
-            is_urgent || saves_deletion || backup::has_added_partitions(&self.state.saved, &image);
+        let skips_interval = is_urgent
+            || saves_deletion
+            || backup::has_added_partitions(&self.state.saved, &image)
+            || backup::has_new_restored_or_internal_topic(&self.state.saved, &image);
         let interval = if skips_interval { Duration::ZERO } else { config.tiering.backup_interval };
         if !self.state.schedule.is_due(now, interval, generation, &image) {
             return false;
