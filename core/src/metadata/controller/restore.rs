@@ -33,7 +33,7 @@ use highwater_protocol::messages::{
 };
 
 pub(super) const ALL_RECORDS_EXPIRED: &str = "All records of the topic are older than its retention, and would be deleted at once. Keep \
-    them with --set retention.ms=-1, or accept that with --allow-weaker-settings.";
+    them with --set retention.ms=-1, or accept that with --allow-expired-records.";
 
 /// The maximum number of notes for the operator in one restore response. Further notes are only counted.
 const NOTES_MAX: usize = 100;

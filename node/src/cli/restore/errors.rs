@@ -138,10 +138,11 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             count(objects as u64, "object is", "objects are")
         )),
         InvalidSettings { reason } => CliError::new(format!("a restore would refuse --set: {reason}")),
-        AllRecordsExpired => CliError::new(
-            "all records of the topic are older than its retention, and would be deleted at once\n  \
-             keep them with --set retention.ms=-1, or accept that with --allow-weaker-settings",
-        ),
+        AllRecordsExpired { topics } => CliError::new(format!(
+            "all records of {} are older than the retention, and would be deleted at once\n  \
+             keep them with --set retention.ms=-1, or accept that with --allow-expired-records",
+            format_name_list(&topics)
+        )),
         MetadataTooLarge { bytes } => CliError::new(format!(
             "the metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}"
         )),

@@ -107,6 +107,9 @@ pub(super) struct RestoreArgs {
     /// retention would delete all records of the topic given in --topic
     #[arg(long)]
     allow_weaker_settings: bool,
+    /// Continue even if a topic's retention would immediately delete all its restored records
+    #[arg(long)]
+    allow_expired_records: bool,
     /// Read and check every object in the backup, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -145,6 +148,7 @@ impl RestoreArgs {
             is_read_only: self.read_only,
             settings: self.settings.clone(),
             allow_weaker_settings: self.allow_weaker_settings,
+            allow_expired_records: self.allow_expired_records,
             allow_running_consumers: self.allow_running_consumers,
             download_all: self.download,
             skip_damaged: self.skip_damaged,

@@ -243,7 +243,11 @@ fn dry_runs_predict_refusals_and_change_nothing() {
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     fixture.assert_fails("", "restore URL --dry-run --set nosuch=1", "nosuch");
     let expired = "restore URL --dry-run --set retention.ms=1";
-    assert_line(&fixture.run_ok("", expired), &["beyond their retention: orders"]);
+    fixture.assert_fails("", expired, "all records of orders are older than the retention");
+    assert_line(
+        &fixture.run_ok("", &format!("{expired} --allow-expired-records")),
+        &["beyond their retention: orders"],
+    );
     fixture.assert_fails("", &format!("{expired} --topic orders"), "would be deleted at once");
     assert_line(
         &fixture.run_ok("", &format!("{expired} --topic orders --allow-weaker-settings")),

@@ -60,6 +60,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let (mut plan, _) = self.plan(&selection, options).await?;
         self.check_skipped_backups(&selection.selected)?;
         self.check_losses(&plan)?;
+        self.check_expiry(&plan)?;
         if self.params.is_read_only {
             plan.offset_new_schema_ids(identity.mark);
         }

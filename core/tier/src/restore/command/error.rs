@@ -67,8 +67,8 @@ pub enum RestoreError {
     MetadataTooLarge { bytes: usize },
     /// A dry run found that the operator's topic settings are invalid.
     InvalidSettings { reason: String },
-    /// A dry run found that retention would immediately delete all records of the topic.
-    AllRecordsExpired,
+    /// Retention would immediately delete all records of these topics.
+    AllRecordsExpired { topics: Vec<String> },
     /// The cluster has no store, and needs the one at `url`.
     NoStore { url: String },
     /// A read-only restore needs a store to copy into, and the cluster has none.

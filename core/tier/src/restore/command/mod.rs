@@ -34,7 +34,7 @@ use crate::history::SelectedBackup;
 use crate::store::Store;
 use highwater_core::config::{ConfigLayers, ConfigMap, REMOTE_STORAGE, validate_topic};
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
+use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestorePayload, RestoreTargetSummary};
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +68,8 @@ pub struct RestoreParams {
     pub settings: Vec<(String, String)>,
     /// Whether to accept a cluster that does not enforce the ACLs, or expires offsets sooner.
     pub allow_weaker_settings: bool,
+    /// Whether to restore topics whose retention deletes all their records at once.
+    pub allow_expired_records: bool,
     /// Whether to restore `topic` although consumers of its name are running, and may skip records.
     pub allow_running_consumers: bool,
     /// Whether the brokers download the records of all topics.
@@ -187,14 +189,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             return Err(RestoreError::VerificationFailed { objects });
         }
         self.check_losses(plan)?;
-        let payload = &plan.restoration;
-        if self.params.topic.is_some()
-            && !self.params.allow_weaker_settings
-            && payload.topics.iter().any(|topic| payload.conditions.has_only_expired_records(topic))
-        {
-            return Err(RestoreError::AllRecordsExpired);
+        self.check_expiry(plan)
+    }
+
+    /// Rejects a plan with topics whose retention would delete all their records, unless the operator has allowed that.
+    fn check_expiry(&self, plan: &RestorePlan) -> Result<(), RestoreError> {
+        let is_topic_accepted = self.params.topic.is_some() && self.params.allow_weaker_settings;
+        if self.params.allow_expired_records || is_topic_accepted {
+            return Ok(());
         }
-        Ok(())
+        let RestorePayload { topics, conditions, .. } = &plan.restoration;
+        let expired = topics.iter().filter(|topic| conditions.has_only_expired_records(topic));
+        let topics = Vec::from_iter(expired.map(|topic| topic.name.clone()));
+        if topics.is_empty() { Ok(()) } else { Err(RestoreError::AllRecordsExpired { topics }) }
     }
 
     /// Validates the operator's topic settings as a cluster with default settings would.

@@ -175,6 +175,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if selection.topic_id.is_some() && selection.presence == TopicPresence::Exists {
             plan.lift_retention(&self.params.settings);
         }
+        // The controller refuses a single expired topic unless it has no time against which to check.
+        if self.params.allow_expired_records && selection.topic_id.is_some() {
+            plan.restoration.conditions.now = None;
+        }
         Ok((plan, registry))
     }
 

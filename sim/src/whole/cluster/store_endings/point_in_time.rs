@@ -162,6 +162,7 @@ impl StoreRun<'_> {
             at: Some(checkpoint.at),
             force: true,
             allow_weaker_settings: true,
+            allow_expired_records: true,
             download_all: self.rng.happens(500),
             ..RestoreParams::default()
         };

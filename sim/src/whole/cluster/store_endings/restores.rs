@@ -42,6 +42,7 @@ impl StoreRun<'_> {
             force: self.rng.happens(500),
             // The nodes' configuration files may have changed since the backup.
             allow_weaker_settings: true,
+            allow_expired_records: true,
             ..RestoreParams::default()
         };
         let mut job = RestoreJob::new(&bucket, params.clone());

@@ -29,6 +29,7 @@ impl StoreRun<'_> {
         let params = RestoreParams {
             is_read_only: true,
             allow_weaker_settings: true,
+            allow_expired_records: true,
             download_all: self.rng.happens(250),
             ..RestoreParams::default()
         };

@@ -28,7 +28,7 @@ struct Takeover {
 
 /// Returns the parameters of a cluster restore. The old nodes' configuration files may have changed in the run.
 fn cluster_params() -> RestoreParams {
-    RestoreParams { allow_weaker_settings: true, ..RestoreParams::default() }
+    RestoreParams { allow_weaker_settings: true, allow_expired_records: true, ..RestoreParams::default() }
 }
 
 impl StoreRun<'_> {

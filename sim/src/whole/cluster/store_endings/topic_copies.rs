@@ -195,7 +195,8 @@ impl StoreRun<'_> {
         let settings = vec![("retention.ms".to_owned(), "1".to_owned())];
         let params = RestoreParams { settings, ..topic_params(LEDGER, "expired") };
         let verdict = self.dry_run(&bucket, params.clone()).await?.verdict;
-        self.expect_equal("the verdict of a dry run", &verdict, &Err(RestoreError::AllRecordsExpired))?;
+        let is_refused = matches!(verdict, Err(RestoreError::AllRecordsExpired { .. }));
+        self.check("O87", is_refused, format_args!("the dry run of an expired topic ends in {verdict:?}"))?;
         self.expect_rejection(&bucket, params, ErrorCode::PolicyViolation).await.map(drop)
     }
 
