@@ -163,7 +163,9 @@ fn no_controller(node: &Node) -> Option<String> {
                 "the data directory belongs to cluster {own}, and the nodes that answer to cluster {other}"
             )
         }
-        None => "is this node cut off, or is a majority of the controllers down?".to_owned(),
+        None => "is this node cut off, or is a majority of the controllers down? A voter on an empty disk cannot vote: mount \
+                 its disk, or see `highwater cluster recover-quorum --help`"
+            .to_owned(),
     };
     Some(format!("no active controller is known{staleness_note}: {reason}"))
 }

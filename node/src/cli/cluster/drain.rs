@@ -247,13 +247,17 @@ async fn plan_evacuation(
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
     let node = args.node.id;
     let dry_run = args.dry_run.is_set();
-    check_history_is_shared(client, node).await?;
+    let brokers = state::brokers(client).await?.brokers;
+    // The controller reports a conflict for a while after it has ended.
+    if !brokers.iter().any(|broker| broker.broker_id == node && !broker.is_fenced) {
+        check_history_is_shared(client, node).await?;
+    }
     let mut placement = Placement::read(client).await?;
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
     let assigned: SortedSet<PartitionName> = assigned.map(Partition::name).collect();
-    let brokers = state::brokers(client).await?.brokers.into_iter();
-    let racks: spread::BrokerRacks = brokers.map(|broker| (broker.broker_id, broker.rack)).collect();
+    let racks: spread::BrokerRacks =
+        brokers.into_iter().map(|broker| (broker.broker_id, broker.rack)).collect();
     let is_broker = racks.contains_key(&node);
     if assigned.is_empty() && !is_broker {
         return decommission_controller(client, node, args.dry_run.mode()).await;
@@ -312,11 +316,6 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
 /// Fails if `node` runs with committed metadata that the controller lacks. It then looks like a stopped node, but may
 /// have the only copy of acknowledged records.
 async fn check_history_is_shared(client: &Client, node: i32) -> Result<(), CliError> {
-    // The controller reports a conflict for a while after it has ended.
-    let brokers = state::brokers(client).await?.brokers;
-    if brokers.iter().any(|broker| broker.broker_id == node && !broker.is_fenced) {
-        return Ok(());
-    }
     let findings = HealthReport::collect(client).await.summary(|_| true).findings;
     let is_conflict = |it: &&NodeFinding| it.node.0 == node && it.kind == FindingKind::HistoryRefused.name();
     match findings.iter().find(is_conflict) {

@@ -288,10 +288,14 @@ async fn wait_until_admitted(client: &Client, node: i32, wait: Duration) -> Resu
 
 /// Waits until `node` fetches the metadata, which is the only sign of life of a node without replicas.
 async fn await_quorum_contact(client: &Client, node: i32, wait: Duration) -> Result<(), CliError> {
-    let deadline = Instant::now() + wait;
+    let (started_at, mut rarely) = (Instant::now(), ReportBackoff::new());
     while !quorum::describe(client).await?.is_followed_by(node) {
-        if Instant::now() >= deadline {
+        let waited = started_at.elapsed();
+        if waited >= wait {
             return Err(no_observer(node));
+        }
+        if rarely.is_due(waited) {
+            note(format!("waiting: no node {node} is in contact with the controller"));
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -83,6 +83,10 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         {
             return Err(error);
         }
+        if known.is_none() && !all.is_empty() {
+            let names = Vec::from_iter(all.iter().map(|mirror| &mirror.name));
+            note(format!("these mirrors exist, and are not deleted: {}", format_name_list(&names)));
+        }
         let should_compare =
             known.is_some_and(|it| !it.topics.is_empty() && (args.delete_topics || it.copies().is_empty()));
         // A comparison also copies the last offsets of groups, and may create copies.
