@@ -41,9 +41,9 @@ pub use agreement::{OverriddenSetting, announce_settings};
 pub(crate) use controller::drained_brokers;
 pub use controller::{
     AlteredPartitions, BrokerRegistrationAttempt, BrokerSessions, CommittedMetadata, Controller,
-    ElectionPreview, ExpiredSession, Plan, PlanContext, PreviewElections, ProducerIdBlock, SessionLimits,
-    TokenContext, TokenExpiryChange, describe_reassignments, leader_imbalance, preview_elections,
-    resource_type,
+    ElectionPreview, ExpiredSession, Plan, PlanContext, PreviewElections, ProducerIdBlock, RetentionFloor,
+    SessionLimits, TokenContext, TokenExpiryChange, describe_reassignments, leader_imbalance,
+    preview_elections, resource_type,
 };
 pub use cow_map::CowMap;
 pub use describe::{

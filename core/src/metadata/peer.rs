@@ -22,7 +22,7 @@ pub const BROKER_MESSAGE_VERSION: u8 = 0;
 
 /// The maximum number of items, such as partitions or endpoints, in one request from a broker to the
 /// controller. `BrokerRequest::decode` rejects a larger request, so none of its items is processed.
-pub(crate) const BROKER_MESSAGE_ITEMS_MAX: usize = 10_000;
+pub const BROKER_MESSAGE_ITEMS_MAX: usize = 10_000;
 
 /// A broker's request to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +85,12 @@ pub enum BrokerRequestBody {
         broker_epoch: BrokerEpoch,
         items: Vec<LogEndReport>,
     },
+    /// Reports retention settings that a quorum recovery has discarded. Requires metadata format level 8. The node
+    /// repeats it until the metadata have the settings, and needs neither a registration nor a reply.
+    RetentionFloors(Vec<super::RetentionFloor>),
+    /// Reports the generation that the broker has synced to its data directory. Requires metadata format level 8. The
+    /// broker repeats it until the metadata have it, and needs no reply.
+    DirectoryGeneration(u64),
 }
 
 /// A broker's report on its log of a partition that has no leader.
@@ -319,7 +325,10 @@ impl BrokerRequest {
             BrokerRequestBody::ProposePointers { items, .. } => items.len(),
             BrokerRequestBody::DiskHealth(report) => report.reopened.len(),
             BrokerRequestBody::Storage(report) => report.replica_bytes.len(),
-            BrokerRequestBody::Heartbeat(_) | BrokerRequestBody::AllocateProducerIds { .. } => 0,
+            BrokerRequestBody::RetentionFloors(floors) => floors.len(),
+            BrokerRequestBody::Heartbeat(_)
+            | BrokerRequestBody::AllocateProducerIds { .. }
+            | BrokerRequestBody::DirectoryGeneration(_) => 0,
         };
         if items > BROKER_MESSAGE_ITEMS_MAX { Err(MessageError::TooLarge) } else { Ok(request) }
     }

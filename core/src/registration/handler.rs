@@ -137,6 +137,11 @@ pub enum PlannedBrokerReply {
 /// reply that it plans to send, or the reason for rejecting the request.
 pub type PlannedBrokerResult = Result<PlannedBrokerReply, BrokerRejection>;
 
+/// Adds the reply to the plan for a report that the controller never rejects.
+fn acknowledge(plan: Plan<()>) -> Plan<PlannedBrokerResult> {
+    Plan { records: plan.records, response: Ok(PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded)) }
+}
+
 impl ReceivedBrokerRequest {
     /// Renews the broker's session if the request is a heartbeat whose epoch matches the committed
     /// registration. Returns whether the broker has a live session.
@@ -194,13 +199,16 @@ impl ReceivedBrokerRequest {
                 map_plan(plan, |()| PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded))
             }
             // The host passes the report to its `Healer`; the metadata do not change.
-            BrokerRequestBody::Storage(_) => Plan {
-                records: Vec::new(),
-                response: Ok(PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded)),
-            },
+            BrokerRequestBody::Storage(_) => acknowledge(Plan { records: Vec::new(), response: () }),
             BrokerRequestBody::LogEnds { broker_epoch, items } => {
                 let plan = controller.plan_log_ends(context, id, *broker_epoch, items);
                 map_plan(plan, |()| PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded))
+            }
+            BrokerRequestBody::RetentionFloors(floors) => {
+                acknowledge(controller.plan_retention_floors(floors))
+            }
+            BrokerRequestBody::DirectoryGeneration(generation) => {
+                acknowledge(controller.plan_directory_generation(id, self.request.incarnation, *generation))
             }
             BrokerRequestBody::ProposePointers { broker_epoch, items } => {
                 let plan = controller.plan_pointers(context, id, *broker_epoch, items);

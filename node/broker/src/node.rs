@@ -48,7 +48,8 @@ use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, ConfigMap};
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{
-    CommittedMetadata, DescribeContext, MetadataChanges, MetadataImage, PlanContext, Record, SessionLimits,
+    CommittedMetadata, DescribeContext, MetadataChanges, MetadataImage, PlanContext, Record, RetentionFloor,
+    SessionLimits,
 };
 use highwater_core::planted;
 use highwater_core::random;
@@ -589,6 +590,10 @@ impl ControllerHost for Node {
 
     fn on_history_conflict(&self, peer: BrokerId) {
         self.yield_to_older_history(peer);
+    }
+
+    fn on_retention_discarded(&self, floors: Vec<RetentionFloor>) {
+        self.healing().restore_retention(floors);
     }
 
     /// Records `reason` as the node's fatal error, unless one is already recorded. The program that started the

@@ -39,6 +39,7 @@ mod reassignment;
 mod restore;
 mod restore_access;
 mod restore_conditions;
+mod retention_floors;
 mod sessions;
 mod store_mark;
 mod tiering_settings;
@@ -64,6 +65,7 @@ pub use isr::AlteredPartitions;
 pub use leaders::leader_imbalance;
 pub use log_ends::{ElectionPreview, PreviewElections, preview_elections};
 pub use reassignment::describe_reassignments;
+pub use retention_floors::RetentionFloor;
 pub use sessions::{BrokerSessions, ExpiredSession, SessionLimits};
 pub use tokens::{TokenContext, TokenExpiryChange};
 

@@ -13,6 +13,9 @@ use crate::metadata::{ConfigResource, MetadataImage, topic_name};
 use crate::tier::ManifestPointer;
 use highwater_protocol::ErrorCode;
 
+const COMPACTION_LAG_MIN: &str = "min.compaction.lag.ms";
+const COMPACTION_LAG_MAX: &str = "max.compaction.lag.ms";
+
 /// The settings that decide which records are retained, as pairs of the broker-level name and the topic-level
 /// name.
 const RETENTION_SETTINGS: [(&str, &str); 5] = [
@@ -135,10 +138,16 @@ impl MetadataImage {
 
     /// Returns the overrides that `topic` needs to also retain every record that its settings in `other` retain.
     pub fn safer_retention(&self, other: &Self, topic: TopicId) -> ConfigMap {
-        let [own, other] = [self, other].map(|image| image.retention_settings(topic));
+        let [own, others] = [self, other].map(|image| image.retention_settings(topic));
         let safer = retention_rules()
-            .map(|(name, rule)| (name.to_owned(), rule.safer_value(&own[name], &other[name])));
-        safer.filter(|(name, value)| own[name] != *value).collect()
+            .map(|(name, rule)| (name.to_owned(), rule.safer_value(&own[name], &others[name])));
+        let mut overrides = ConfigMap::from_iter(safer.filter(|(name, value)| own[name] != *value));
+        if overrides.contains_key(COMPACTION_LAG_MIN) {
+            // The topic's own maximum may be below the new minimum.
+            let lag_max = other.config(&ConfigResource::Topic(topic)).get(COMPACTION_LAG_MAX).cloned();
+            overrides.insert(COMPACTION_LAG_MAX.to_owned(), lag_max.unwrap_or_else(|| i64::MAX.to_string()));
+        }
+        overrides
     }
 }
 

@@ -15,13 +15,14 @@
 //! `refused-point` the committed point at which the node last refused a controller.
 
 use super::recovery::QuorumPaths;
+use super::snapshot::LoadedSnapshot;
 use super::state::ControllerState;
-use super::{ControllerCell, snapshot};
+use super::{ControllerCell, salvage, snapshot};
 use crate::storage::disk::{DiskFile, OpenMode, read_exact_at, replace_file};
 use highwater_core::batch::crc32c;
-use highwater_core::metadata::METADATA_TOPIC;
+use highwater_core::metadata::{METADATA_TOPIC, RetentionFloor};
 use highwater_core::quorum::{
-    Containment, HistoryConflict, HistoryPoint, ObservedFork, QuorumEvent, SnapshotId,
+    Containment, HistoryConflict, HistoryPoint, Lineage, ObservedFork, QuorumEvent, SnapshotId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -143,6 +144,9 @@ impl ControllerCell {
         if is_fork && self.may_have_partition_records() {
             return self.halt(FORKED_HISTORY);
         }
+        let floors = fetched
+            .as_ref()
+            .map_or_else(|_| Vec::new(), |loaded| self.discarded_retention(loaded, &committed));
         let loaded = fetched.and_then(|loaded| {
             snapshot::install(&*paths.disk, &paths.log_dir, id)?;
             if loaded.lineage.find(committed.tip()) != Containment::Contained {
@@ -151,6 +155,27 @@ impl ControllerCell {
             Ok(loaded)
         });
         self.run_step(|state, now| state.on_snapshot_installed(now, id, loaded));
+        if let Some(host) = self.host.upgrade() {
+            host.on_retention_discarded(floors);
+        }
+    }
+
+    /// Returns the retention that the metadata on disk have, and that `fetched` lacks because a quorum recovery has
+    /// discarded some of the `committed` history. After a crash, the image in memory is older than those metadata.
+    fn discarded_retention(&self, fetched: &LoadedSnapshot, committed: &Lineage) -> Vec<RetentionFloor> {
+        if fetched.lineage.find(committed.tip()) == Containment::Contained {
+            return Vec::new();
+        }
+        match salvage::longest_copy(&self.data_dir) {
+            Ok(local) if fetched.image.is_recovered_since(&local.image) => {
+                RetentionFloor::between(&local.image, &fetched.image)
+            }
+            Ok(_) => Vec::new(),
+            Err(error) => {
+                tracing::warn!(%error, "cannot compare this node's retention settings with the fetched metadata");
+                Vec::new()
+            }
+        }
     }
 
     fn may_have_partition_records(&self) -> bool {

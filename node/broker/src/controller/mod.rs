@@ -62,7 +62,9 @@ use event_log::{CommittedBy, HistoryBoundary};
 use highwater_core::cell::quorum::SnapshotToWrite;
 use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch};
 use highwater_core::machine::Machine;
-use highwater_core::metadata::{CommittedMetadata, Controller, Endpoint, MetadataImage, Plan};
+use highwater_core::metadata::{
+    CommittedMetadata, Controller, Endpoint, MetadataImage, Plan, RetentionFloor,
+};
 use highwater_core::planted;
 use highwater_core::quorum::{
     MESSAGE_VERSION, Quorum, QuorumConfig, QuorumEvent, QuorumInput, QuorumMessage, QuorumStatus, ReplicaKey,
@@ -114,6 +116,9 @@ pub trait ControllerHost: Send + Sync {
 
     /// Reports that this node and `peer` have committed different histories of the metadata.
     fn on_history_conflict(&self, peer: BrokerId);
+
+    /// Reports the retention that this node's metadata had, and that those of a recovered quorum lack.
+    fn on_retention_discarded(&self, floors: Vec<RetentionFloor>);
 
     /// Stops the node after a fatal failure of the metadata log.
     fn halt(&self, reason: String);

@@ -15,8 +15,8 @@ use highwater_core::healing::{
     HealingStatus, ReportSchedule, StorageReport,
 };
 use highwater_core::ids::BrokerId;
-use highwater_core::metadata::peer::BrokerRequestBody;
-use highwater_core::metadata::{MetadataImage, Record};
+use highwater_core::metadata::peer::{BROKER_MESSAGE_ITEMS_MAX, BrokerRequestBody};
+use highwater_core::metadata::{MetadataImage, Record, RetentionFloor};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use std::fmt;
@@ -42,6 +42,9 @@ pub struct HealingService {
     /// The pending status requests, by the broker whose loss they assume. Equal requests share one plan.
     status_requests: Mutex<SortedMap<Option<BrokerId>, Vec<StatusCallback>>>,
     last_status: Mutex<Option<Arc<HealingStatus>>>,
+    /// The retention that a quorum recovery has discarded, until the metadata have it again.
+    retention_floors: Mutex<Vec<RetentionFloor>>,
+    generation: GenerationReporter,
 }
 
 impl fmt::Debug for HealingService {
@@ -68,6 +71,8 @@ impl HealingService {
             report_schedule: Mutex::default(),
             status_requests: Mutex::default(),
             last_status: Mutex::default(),
+            retention_floors: Mutex::default(),
+            generation: GenerationReporter::default(),
         };
         service.metadata_applied(&view.image(), &[]);
         Arc::new(service)
@@ -88,6 +93,41 @@ impl HealingService {
 
     pub(crate) fn record_report(&self, broker: BrokerId, incarnation: [u8; 16], report: StorageReport) {
         self.healer.lock().record_report(self.clock.mono(), broker, incarnation, report);
+    }
+
+    /// Has the controller raise the topics' retention to `floors`. The first request leaves at once, so that it
+    /// precedes the election of a leader that would apply the shorter retention.
+    pub(crate) fn restore_retention(&self, floors: Vec<RetentionFloor>) {
+        let Some(image) = self.controller.committed_image() else { return };
+        for floor in &floors {
+            tracing::warn!(
+                topic = image.topic_by_id(floor.topic).map(|topic| &*topic.name),
+                settings = ?floor.settings,
+                "this node has newer metadata than the quorum was recovered from, in which the topic retains more records"
+            );
+        }
+        self.retention_floors.lock().extend(floors);
+        self.send_retention_floors();
+    }
+
+    /// Lets the controller recognise copies of the data directory that lack the current records of its sole replicas.
+    /// Waits for the disk.
+    pub(crate) fn advance_generation(&self) {
+        self.generation.advance(&self.view, &self.data_dir, &self.membership);
+    }
+
+    fn send_retention_floors(&self) {
+        let mut floors = std::mem::take(&mut *self.retention_floors.lock());
+        if floors.is_empty() {
+            return;
+        }
+        if let Some(image) = self.controller.committed_image().filter(|image| image.supports_redundancy()) {
+            floors.retain(|floor| !floor.missing_settings(&image).is_empty());
+            for chunk in floors.chunks(BROKER_MESSAGE_ITEMS_MAX) {
+                self.membership.send_report(BrokerRequestBody::RetentionFloors(chunk.to_vec()));
+            }
+            self.retention_floors.lock().extend(floors);
+        }
     }
 
     /// Plans on the worker without changing anything, and passes the status to `respond`.
@@ -194,6 +234,7 @@ impl BackgroundWorker for HealingService {
     fn run_once(&self) -> Option<Duration> {
         let started_at = self.clock.mono();
         let intervals = HealingIntervals::new(&self.view.broker_config());
+        self.send_retention_floors();
         self.send_due_report(intervals);
         self.run_due_round(intervals);
         self.serve_status_requests();

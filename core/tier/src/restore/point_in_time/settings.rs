@@ -43,12 +43,6 @@ impl RestoreState {
             let [before, after] = [backup, next].map(|image| topic_settings(image, topic.id));
             self.record_changes(Some(name), &before, &after);
             let mut overrides = backup.safer_retention(next, topic.id);
-            if overrides.contains_key("min.compaction.lag.ms") {
-                // The earlier maximum may be below the later minimum.
-                let lag_max =
-                    after.get("max.compaction.lag.ms").cloned().unwrap_or_else(|| i64::MAX.to_string());
-                overrides.insert("max.compaction.lag.ms".to_owned(), lag_max);
-            }
             if is_compacted(&before) != is_compacted(&after) {
                 self.possibly_compacted.insert(topic.id);
                 if before.contains_key(REMOTE_STORAGE) {
