@@ -6,7 +6,7 @@
 use super::cow_map::CowMap;
 use super::image::MetadataImage;
 use super::peer::LogEndReport;
-use super::records::{PartitionState, Record, topic_partition};
+use super::records::{BrokerRegistration, PartitionState, Record, topic_partition};
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use crate::registration::persisted_epoch_of;
 use crate::replica::LogSummary;
@@ -29,7 +29,8 @@ pub struct ElectionEvidence {
     pub logs: Vec<ReportedLog>,
     /// The last eligible replica, if its broker has changed its data directory and no replica has led since.
     pub absent_copy: Option<AbsentCopy>,
-    /// The unverified replicas whose data directories are known to be [rolled back](MetadataImage::is_rollback).
+    /// The unverified replicas whose data directories are known to be [rolled back](MetadataImage::is_rollback), or
+    /// that have reported less than the winner of an election. They wait for the other replicas without a time limit.
     pub outdated: Vec<BrokerId>,
     /// The leader epoch of the latest election whose winner may have lacked committed records, or of the latest
     /// return of a replica with an older data directory.

@@ -2,6 +2,7 @@
 //! changes it.
 
 use super::cow_map::CowMap;
+use super::directory_generation::DirectoryGenerations;
 use super::disks::DiskFaults;
 use super::failures::{ReplicaFailures, ReportedHealth};
 use super::features::{
@@ -77,6 +78,7 @@ pub struct MetadataImage {
     store_lease: Arc<super::StoreLease>,
     mirrors: MirrorsImage,
     healing: HealingImage,
+    pub(super) directory_generations: DirectoryGenerations,
     membership: Arc<Membership>,
 }
 
@@ -398,6 +400,9 @@ impl MetadataImage {
             Record::Mirror(record) => self.mirrors.replay(record),
             Record::Membership(membership) => self.membership = Arc::new(Membership::clone(membership)),
             Record::Healing(record) => self.healing.replay(record),
+            Record::DirectoryGeneration { broker, epoch, generation } => {
+                self.directory_generations.insert(*broker, (*epoch, *generation));
+            }
             Record::Pointer { partition, pointer } => {
                 assert!(self.partition(*partition).is_some(), "{partition:?} does not exist");
                 self.pointers.insert(*partition, *pointer);
@@ -480,6 +485,7 @@ impl MetadataImage {
         }
         records.extend(self.store_ownership_changes_since(&Self::default()));
         records.extend(self.healing.changes_since(&HealingImage::default()));
+        records.extend(self.generation_changes_since(&DirectoryGenerations::default()));
         records.extend(self.membership.changes_since(&Membership::default()));
         records.extend(self.evidence_changes_since(&Self::default()));
         records.extend(self.failures.snapshot());

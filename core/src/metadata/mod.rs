@@ -15,6 +15,7 @@ mod controller;
 mod cow_map;
 mod describe;
 mod difference;
+mod directory_generation;
 mod disks;
 mod durability;
 mod evidence;
@@ -50,6 +51,7 @@ pub use describe::{
     DescribeContext, MetadataLookup, describe_client_quotas, describe_cluster, describe_configs,
     describe_metadata, describe_partitions_page, list_config_resources,
 };
+pub use directory_generation::announce_directory_generation;
 pub use disks::DiskFault;
 pub use evidence::{AbsentCopy, ElectionEvidence, ReportedLog, UNCLEAN_START};
 pub use features::{

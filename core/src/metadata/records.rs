@@ -148,6 +148,9 @@ pub enum Record {
     Membership(Box<crate::voters::Membership>),
     /// Replaces what the controller knows about a partition's logs. Requires metadata level 8.
     ElectionEvidence { partition: TopicPartition, evidence: super::ElectionEvidence },
+    /// Records the generation that the broker with this epoch has synced to its data directory. Requires metadata
+    /// level 8.
+    DirectoryGeneration { broker: BrokerId, epoch: BrokerEpoch, generation: u64 },
 }
 
 /// A partition's replica assignment, ISR, leader and epochs, as stored in the metadata.

@@ -506,7 +506,7 @@ proptest! {
                         (_, BrokerRequestBody::AllocateProducerIds { .. }) => {
                             BrokerReplyBody::ProducerIds { first: ProducerId(1), len: 1 }
                         }
-                        (_, BrokerRequestBody::LogEnds { .. }) => BrokerReplyBody::HealthRecorded,
+                        (_, BrokerRequestBody::LogEnds { .. } | BrokerRequestBody::RetentionFloors(_) | BrokerRequestBody::DirectoryGeneration(_)) => BrokerReplyBody::HealthRecorded,
                         (_, BrokerRequestBody::ProposePointers { .. }) => BrokerReplyBody::PointersDecided,
                     };
                     let before = broker.machine.epoch();

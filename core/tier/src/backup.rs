@@ -213,6 +213,7 @@ fn can_replay(image: &MetadataImage, record: &Record) -> bool {
         | Record::BrokerChange { .. }
         | Record::Feature { .. }
         | Record::ElectionEvidence { .. }
+        | Record::DirectoryGeneration { .. }
         | Record::ReplicaHealth { .. }
         | Record::DiskHealth { .. }
         | Record::Security(_)

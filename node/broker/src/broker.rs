@@ -118,6 +118,7 @@ impl Broker {
         let transfers_leadership = self.node.membership().can_hand_over();
         if transfers_leadership {
             self.node.backups().back_up_before_stop().await;
+            advance_generation(&self.node).await;
         }
         if self.node.broker_config().controlled_shutdown {
             self.node.membership().leave(HAND_OVER_TIME_MAX).await;
@@ -147,6 +148,22 @@ async fn apply_limit_changes(
     while settings.changed().await.is_ok() {
         let config = settings.borrow_and_update().clone();
         server.update_limits(connection_limits(&config, capacity));
+    }
+}
+
+/// Reports the last generation of the data directory. The controlled shutdown that follows gives the controller the time
+/// to commit it. A stalled disk delays the shutdown only briefly.
+async fn advance_generation(node: &Node) {
+    let (done, finished) = tokio::sync::oneshot::channel::<()>();
+    let healing = node.healing().clone();
+    node.shell().jobs.submit(move || {
+        healing.advance_generation();
+        drop(done);
+    });
+    tokio::select! {
+        biased;
+        _ = finished => {}
+        () = node.clock().sleep(Duration::from_millis(500)) => {}
     }
 }
 

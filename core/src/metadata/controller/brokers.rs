@@ -52,8 +52,12 @@ pub struct ProducerIdBlock {
 
 impl BrokerRegistrationAttempt {
     fn record(&self, epoch: BrokerEpoch, state: BrokerState) -> Record {
+        Record::RegisterBroker { id: self.id, registration: self.registration(epoch, state) }
+    }
+
+    fn registration(&self, epoch: BrokerEpoch, state: BrokerState) -> BrokerRegistration {
         let request = &self.request;
-        let registration = BrokerRegistration {
+        BrokerRegistration {
             incarnation: self.incarnation,
             epoch,
             endpoints: request.endpoints.clone(),
@@ -61,8 +65,7 @@ impl BrokerRegistrationAttempt {
             state,
             directory_id: request.directory_id,
             features: request.features.clone(),
-        };
-        Record::RegisterBroker { id: self.id, registration }
+        }
     }
 
     fn is_valid(&self) -> bool {
@@ -190,7 +193,8 @@ impl Controller {
         }
         let is_unclean_start = request.features.iter().any(|range| range.name == UNCLEAN_START);
         if is_unclean_start || data_loss.is_some() {
-            let is_outdated = self.latest.is_rollback(*id, &registration.incarnation, &request.directory_id);
+            let new = registration.registration(self.next_broker_epoch(), BrokerState::Fenced);
+            let is_outdated = self.latest.is_rollback(*id, &new);
             records.extend(mark_unverified(&self.latest.replayed(records.iter()), *id, is_outdated));
             if is_outdated {
                 records.extend(protect_outdated_logs(&self.latest.replayed(records.iter()), *id));

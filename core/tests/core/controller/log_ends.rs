@@ -6,7 +6,9 @@ use highwater_core::health::{Cause, Consequence, QuorumHealth, assess};
 use highwater_core::ids::{DirectoryId, TopicPartition};
 use highwater_core::metadata::peer::{BrokerRejection, BrokerRequest, BrokerRequestBody, LogEndReport};
 use highwater_core::metadata::strays::{LogProvenance, StrayVerdict};
-use highwater_core::metadata::{DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, preview_elections};
+use highwater_core::metadata::{
+    DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, announce_directory_generation, preview_elections,
+};
 use highwater_core::registration::incarnation;
 use highwater_core::replica::{EpochStart, LogSummary};
 
@@ -443,6 +445,33 @@ fn a_rolled_back_sole_replica_leads_only_after_an_unclean_election() {
     let mut cluster = roll_back_broker_1(&[1]);
     cluster.harness.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
     assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn a_sole_replica_waits_only_if_its_directory_has_an_older_generation() {
+    for (generation, leader) in [(Some(4), None), (Some(5), Some(1)), (Some(6), Some(1)), (None, Some(1))] {
+        let mut cluster = ClusterHarness::new(2, &[]);
+        cluster.harness.create_one(assigned("t", &[(0, &[1])]));
+        let running = cluster.harness.image().broker(BrokerId(1)).unwrap().incarnation;
+        for (process, reported) in [(running, 5), (running, 3), ([9; 16], 7)] {
+            let plan = cluster.harness.controller.plan_directory_generation(BrokerId(1), process, reported);
+            cluster.harness.commit(plan);
+        }
+        let image: &MetadataImage = cluster.harness.image();
+        assert_eq!(
+            MetadataImage::restore(&image.snapshot(), image.offset()).directory_generation(BrokerId(1)),
+            5
+        );
+
+        let mut attempt = cluster.registration(1, 2, PreviousShutdown::Unclean);
+        attempt.incarnation = incarnation(Some(cluster.epoch(1)), [2; 8]);
+        attempt.request.features.extend(generation.map(announce_directory_generation));
+        let plan =
+            cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
+        cluster.harness.commit(plan).unwrap();
+        cluster.send_heartbeat(1).unwrap();
+        assert_eq!(cluster.leader(), leader, "{generation:?}");
+    }
 }
 
 #[test]

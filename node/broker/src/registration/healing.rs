@@ -4,6 +4,7 @@
 //! Reporting and planning both scan the partitions, so neither runs on the control runtime or under a lock that
 //! heartbeats need.
 
+use super::generation::GenerationReporter;
 use crate::controller::ControllerCell;
 use crate::registration::BrokerMembership;
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
@@ -161,6 +162,7 @@ impl HealingService {
             return;
         }
         self.data_dir.check_presence();
+        self.advance_generation();
         // Measure the replicas before the disk. Bytes that arrive in between then count twice rather than never.
         let replicas = self.view.partition_table().all();
         let sizes =

@@ -14,6 +14,7 @@
 //! The only node of a cluster needs no messages: it registers itself by writing to the metadata log at startup,
 //! and both cells stay idle until another broker registers.
 
+mod generation;
 pub mod healing;
 mod membership;
 pub mod producer_ids;

@@ -80,7 +80,7 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
 pub(super) fn log_rollbacks(before: &MetadataImage, committed: &CommittedMetadata) {
     for record in &committed.records {
         if let Record::RegisterBroker { id, registration } = record
-            && before.is_rollback(*id, &registration.incarnation, &registration.directory_id)
+            && before.is_rollback(*id, registration)
         {
             tracing::warn!(
                 broker = id.0,

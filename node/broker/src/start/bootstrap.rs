@@ -19,7 +19,7 @@ use highwater_core::ids::{BrokerEpoch, DirectoryId, TopicId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{
     BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
-    announce_settings, announce_topic_defaults,
+    announce_directory_generation, announce_settings, announce_topic_defaults,
 };
 use highwater_core::registration::{self, LifecycleConfig};
 use highwater_core::security::Authorizer;
@@ -436,6 +436,7 @@ fn prepare_registration(
     }
     if !data_dir.last_run().was_clean {
         features.push(FeatureRange { name: UNCLEAN_START.to_owned(), min: 0, max: 0 });
+        features.extend(data_dir.read_generation().map(announce_directory_generation));
     }
     let announced = RegisterBroker {
         directory_id: data_dir.directory_id().0,

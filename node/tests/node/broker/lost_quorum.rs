@@ -183,6 +183,44 @@ fn a_lost_quorum_is_recovered_from_the_survivor() {
 }
 
 #[test]
+fn a_returning_node_restores_the_retention_that_the_survivor_missed() {
+    let cluster = ThreeVoters::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    run_ok(&one, &["topic", "create", "orders", "--partitions", "1", "--config", "retention.ms=1000"]);
+    one.stop_cleanly();
+    wait_for_output(&two, &["topic", "alter", "orders", "--config", "retention.ms=86400001"], |_| true);
+    wait_for_output(&two, &["topic", "describe", "orders"], |output| output.contains("86400001"));
+    two.kill();
+    three.kill();
+
+    recover(&cluster.dir(1), &["--execute"]).unwrap();
+    let [one] = cluster.start([1]);
+    assert!(!run_ok(&one, &["topic", "describe", "orders"]).contains("86400001"));
+    let [_two] = cluster.start([2]);
+    wait_for_output(&one, &["topic", "describe", "orders"], |output| output.contains("86400001"));
+}
+
+#[test]
+fn a_copy_of_a_running_node_does_not_lead_a_partition_without_another_replica() {
+    let cluster = ThreeVoters::new();
+    let [one, _two, three] = cluster.start([1, 2, 3]);
+    run_ok(&one, &["topic", "create", "sole", "--partitions", "1", "--replication-factor", "1"]);
+    run_ok(&one, &["cluster", "reassign", "sole", "--to", "3"]);
+    let copy = cluster.root.path().join("copy");
+    // Files may vanish during the copy, so its exit status is irrelevant.
+    std::process::Command::new("cp").arg("-a").args([cluster.dir(3), copy.clone()]).output().unwrap();
+    write(&one, "sole", "only in the newer directory");
+    three.stop_cleanly();
+
+    fs::remove_dir_all(cluster.dir(3)).unwrap();
+    fs::rename(copy, cluster.dir(3)).unwrap();
+    let _three = cluster.serve(3).spawn();
+    wait_for_output(&one, &["cluster", "nodes"], |output| {
+        output.contains("older copy of its data directory")
+    });
+}
+
+#[test]
 fn a_recovery_starts_from_the_newer_metadata_of_a_running_broker() {
     recover_from_running_broker(&[]);
 }

@@ -45,6 +45,7 @@ mod error;
 mod file;
 mod flush;
 mod gaps;
+mod generation;
 mod header_reader;
 mod identity;
 mod index;
