@@ -7,7 +7,6 @@ use crate::history::partitions_of;
 use crate::names::{ObjectKind, ObjectName, TOPICS_PREFIX, partition_prefix, split_topic, topic_prefix};
 use crate::parallel;
 use crate::store::{Store, StoreError, list_parsed};
-use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::{ManifestPointer, ObjectId};
@@ -42,8 +41,7 @@ impl PartitionObjectReader<'_> {
 }
 
 /// Returns the topics with records that were uploaded after `backup` in `generations`, each with the earliest time after
-/// the backup that includes them all. If there is a `topic_id`, searches only that topic and the schemas. Downloads
-/// no chunks.
+/// the backup that includes them all. Searches only the topic `topic_id` if there is one. Downloads no chunks.
 pub(super) async fn find_ends_of_uploads(
     store: &dyn Store,
     backup: &MetadataBackup,
@@ -51,8 +49,7 @@ pub(super) async fn find_ends_of_uploads(
     topic_id: Option<TopicId>,
 ) -> Result<SortedMap<TopicId, Timestamp>, StoreError> {
     let mut searches = Vec::new();
-    let is_searched = |topic: TopicId| topic_id.is_none_or(|id| [id, SCHEMAS_TOPIC_ID].contains(&topic));
-    for topic in backup.image.topics().filter(|topic| is_searched(topic.id)) {
+    for topic in backup.image.topics().filter(|topic| topic_id.is_none_or(|id| id == topic.id)) {
         for partition in partitions_of(topic) {
             searches.push(Box::pin(newest_later_timestamp(
                 store,
