@@ -168,6 +168,12 @@ impl LogRecovery<'_> {
         if segments.is_empty() {
             let base =
                 if self.should_skip_damage { point.flushed.max(point.log_start) } else { point.log_start };
+            self.check_recorded_end(base, |cause| Corruption {
+                path: self.dir.clone(),
+                position: 0,
+                offset: base,
+                cause,
+            })?;
             segments.push(self.create_first_segment(base)?);
         }
         let active = segments.last_mut().expect("a segment was just created if there was none");
@@ -179,7 +185,9 @@ impl LogRecovery<'_> {
             // the gap.
             return Err(LogError::Corrupt(self.corruption_at(&active.file, active.size, active.end, cause)));
         }
-        self.check_recorded_end(active)?;
+        self.check_recorded_end(active.end, |cause| {
+            self.corruption_at(&active.file, active.size, active.end, cause)
+        })?;
         let end = active.end;
         if end > point.flushed {
             // A power loss has emptied `log-ends`, and an idle log has no append that would record its end again.
@@ -221,26 +229,21 @@ impl LogRecovery<'_> {
         Ok((log, report))
     }
 
-    /// Checks that the log still reaches the end offset that the previous process [recorded](super::log_ends)
-    /// before it was killed. If this is the last copy of the log (`should_skip_damage`), lowers the recorded
-    /// end instead of failing, so that the log continues without the missing records, as after a power loss.
-    fn check_recorded_end(&self, active: &Segment) -> Result<(), LogError> {
-        let Some(recorded_end) = self
-            .recovery_points
-            .log_ends
-            .recorded_end(self.tp)
-            .filter(|recorded_end| !guard!(RecordedEndReached, *recorded_end <= active.end))
-        else {
-            return Ok(());
-        };
-        if self.should_skip_damage {
-            self.recovery_points.log_ends.lower(self.tp, active.end);
-            return Ok(());
+    /// Checks that `end` reaches the end offset that the previous process [recorded](super::log_ends) before it was
+    /// killed. Fails even for the last copy of a log, because new records would reuse the missing offsets.
+    fn check_recorded_end(
+        &self,
+        end: Offset,
+        locate: impl FnOnce(String) -> Corruption,
+    ) -> Result<(), LogError> {
+        match self.recovery_points.log_ends.recorded_end(self.tp) {
+            Some(recorded_end) if !guard!(RecordedEndReached, recorded_end <= end) => {
+                Err(LogError::Corrupt(locate(format!(
+                    "the log ends here, but it had reached offset {recorded_end}: files were removed or shortened"
+                ))))
+            }
+            _ => Ok(()),
         }
-        let cause = format!(
-            "the log ends here, but it had reached offset {recorded_end}: files were removed or shortened"
-        );
-        Err(LogError::Corrupt(self.corruption_at(&active.file, active.size, active.end, cause)))
     }
 
     /// Returns the length of each segment file by base offset. Also deletes the files of an unfinished

@@ -59,7 +59,7 @@ const RANDOM_ROUNDS: usize = 3;
 #[derive(Clone, Debug)]
 enum ExpectedOutcome {
     Online(SurvivingLog),
-    /// The partition stays offline, so that no flushed offset is reused and no gap is hidden. If only its end
+    /// The partition stays offline, so that no offset is reused and no gap is hidden. If only its end
     /// is missing, `remaining_end` is the offset at which the log continues once the operator accepts the loss.
     Offline {
         remaining_end: Option<i64>,
@@ -196,12 +196,10 @@ impl DisasterRun<'_> {
         let mut batches = files.batches()?;
         let last = batches.pop().ok_or(io::ErrorKind::NotFound)?;
         let end = last.offsets.end;
-        let cut_at = |cut: i64| match cut < flushed {
-            true => Offline { remaining_end: Some(cut) },
-            false => Online(SurvivingLog::ending_at(cut)),
-        };
+        let cut_at = |cut: i64| Offline { remaining_end: Some(cut) };
         let middle = edit::pick(&mut self.rng, &segments[1..])?;
         Ok(match damage {
+            LastCopyDamage::RemoveLog if flushed < end => files.remove().map(|()| cut_at(0))?,
             LastCopyDamage::RemoveLog => {
                 files.remove().map(|()| Online(SurvivingLog::with_gap(0..flushed, flushed)))?
             }
