@@ -142,6 +142,12 @@ impl MetadataImage {
         self.outdated_leaderless(broker).filter(|state| state.replicas.len() == 1).count()
     }
 
+    /// Returns the number of partitions whose last eligible replica is in a data directory that `broker` has left.
+    pub fn count_absent_copies(&self, broker: BrokerId) -> usize {
+        let copies = self.evidence.values().filter_map(|evidence| evidence.absent_copy.as_ref());
+        copies.filter(|copy| copy.broker == broker).count()
+    }
+
     /// Returns the other replicas that are offline in the leaderless partitions in which `broker` is outdated.
     pub fn replicas_awaited_by(&self, broker: BrokerId) -> SortedSet<BrokerId> {
         self.outdated_leaderless(broker)

@@ -34,7 +34,8 @@ impl Node {
         findings.extend(self.missing_history_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.offline_logs_finding());
-        findings.extend(self.removed_directory_finding());
+        findings.extend(self.removed_files_finding());
+        findings.extend(self.absent_directory_finding());
         findings.extend(self.lost_records_finding());
         findings.extend(self.rollback_finding());
         findings.extend(self.truncated_records_finding());
@@ -70,12 +71,31 @@ impl Node {
         })
     }
 
-    fn removed_directory_finding(&self) -> Option<NodeFinding> {
-        self.data_dir().is_removed().then(|| {
-            let problem = "its data directory was removed or emptied, so its replicas and its vote end with its process";
-            let remedy = "Stop no other node. Move the partitions that have no other replica with `highwater cluster \
-                          reassign`. Then restart this node, which fetches the others again.";
-            NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy)
+    fn removed_files_finding(&self) -> Option<NodeFinding> {
+        let problem = match self.healing().removed_replica_count() {
+            _ if self.data_dir().is_removed() => {
+                "its data directory was removed or emptied, so its replicas and its vote end with its process"
+                    .to_owned()
+            }
+            0 => return None,
+            count => format!(
+                "the files of {count} of its replicas were removed, so those replicas end with its process"
+            ),
+        };
+        let remedy = "Stop no other node. Move the partitions that have no other replica with `highwater cluster \
+                      reassign`, or save their records. Then restart this node, which fetches the others again.";
+        Some(NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy))
+    }
+
+    fn absent_directory_finding(&self) -> Option<NodeFinding> {
+        let count = self.image().count_absent_copies(self.id());
+        (count > 0).then(|| {
+            let problem = format!(
+                "it has started on another data directory, and only the previous one has all records of {count} partitions"
+            );
+            let remedy = "If the disk is only unmounted, stop the node, mount the disk, and start the node. Otherwise, \
+                          `highwater cluster elect --all --unclean` shows what an election would lose.";
+            NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy)
         })
     }
 

@@ -5,6 +5,7 @@
 //! heartbeats need.
 
 use super::generation::GenerationReporter;
+use super::removed_files::RemovedFilesCheck;
 use crate::controller::ControllerCell;
 use crate::registration::BrokerMembership;
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
@@ -46,6 +47,7 @@ pub struct HealingService {
     /// The retention that a quorum recovery has discarded, until the metadata have it again.
     retention_floors: Mutex<Vec<RetentionFloor>>,
     generation: GenerationReporter,
+    removed_files: RemovedFilesCheck,
 }
 
 impl fmt::Debug for HealingService {
@@ -74,6 +76,7 @@ impl HealingService {
             last_status: Mutex::default(),
             retention_floors: Mutex::default(),
             generation: GenerationReporter::default(),
+            removed_files: RemovedFilesCheck::default(),
         };
         service.metadata_applied(&view.image(), &[]);
         Arc::new(service)
@@ -86,6 +89,11 @@ impl HealingService {
     /// Returns the status of the last round, or `None` unless this node is the active controller.
     pub fn last_status(&self) -> Option<Arc<HealingStatus>> {
         self.last_status.lock().clone()
+    }
+
+    /// Returns the number of open replicas whose files are known to have been removed.
+    pub(crate) fn removed_replica_count(&self) -> usize {
+        self.removed_files.removed_count()
     }
 
     pub(crate) fn metadata_applied(&self, image: &MetadataImage, records: &[Record]) {
@@ -161,7 +169,6 @@ impl HealingService {
         if !is_due {
             return;
         }
-        self.data_dir.check_presence();
         self.advance_generation();
         // Measure the replicas before the disk. Bytes that arrive in between then count twice rather than never.
         let replicas = self.view.partition_table().all();
@@ -237,6 +244,7 @@ impl BackgroundWorker for HealingService {
         let started_at = self.clock.mono();
         let intervals = HealingIntervals::new(&self.view.broker_config());
         self.send_retention_floors();
+        self.removed_files.run_if_due(started_at, &self.view, &self.data_dir);
         self.send_due_report(intervals);
         self.run_due_round(intervals);
         self.serve_status_requests();

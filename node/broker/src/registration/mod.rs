@@ -19,6 +19,7 @@ pub mod healing;
 mod membership;
 pub mod producer_ids;
 mod registrar;
+mod removed_files;
 mod report;
 
 pub(crate) use membership::persist_broker_epoch;

@@ -244,6 +244,12 @@ impl Log {
         self.pending.map_or_else(|| self.end(), |pending| pending.appended.base_offset)
     }
 
+    /// Returns the path of the newest segment that has records. Returns `None` if there is none, or the log is deleted.
+    pub(crate) fn newest_segment_path(&self) -> Option<PathBuf> {
+        let segment = self.segments.iter().rfind(|segment| segment.size > 0)?;
+        (!self.is_deleted).then(|| segment.file.path())
+    }
+
     fn active(&self) -> &Segment {
         self.segments.last().expect("a log has at least one segment")
     }

@@ -100,6 +100,22 @@ fn a_log_that_is_removed_or_shortened_after_a_kill_of_all_nodes_does_not_lead() 
 }
 
 #[test]
+fn a_sole_log_that_is_removed_under_a_running_node_is_reported_and_stays_offline() {
+    let root = tempfile::tempdir().unwrap();
+    let serve = || Serve::at(root.path()).set("log.flush.offset.checkpoint.interval.ms=600000");
+    let broker = serve().start();
+    run(&broker, "topic create sole --partitions 1");
+    assert!(produce(&broker, "sole", 10));
+    std::fs::remove_dir_all(root.path().join("sole-0")).unwrap();
+    crate::broker::quorum::wait_for_output(&broker, &["cluster", "nodes"], |output| {
+        output.contains("the files of 1 of its replicas were removed")
+    });
+
+    broker.kill();
+    serve().start().wait_for_log("the partition stays offline");
+}
+
+#[test]
 fn a_node_that_created_its_own_cluster_cannot_start_as_a_member_of_another() {
     let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
     Serve::at(&root.path().join("3")).args(["--node-id", "3"]).start().stop_cleanly();
