@@ -178,6 +178,7 @@ pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), C
 
 async fn preview_remove(client: &Client, node: i32) -> Result<Voters, CliError> {
     permissions::check_alter_cluster(client).await?;
+    quorum::await_liveness(client).await;
     let quorum = quorum::describe(client).await?;
     check_majority_without(&quorum, node)?;
     let mut voters = voter_ids(&quorum);
@@ -288,7 +289,8 @@ async fn wait_until_admitted(client: &Client, node: i32, wait: Duration) -> Resu
 
 /// Waits until `node` fetches the metadata, which is the only sign of life of a node without replicas.
 async fn await_quorum_contact(client: &Client, node: i32, wait: Duration) -> Result<(), CliError> {
-    let (started_at, mut rarely) = (Instant::now(), ReportBackoff::new());
+    let started_at = Instant::now();
+    let mut rarely = ReportBackoff::new();
     while !quorum::describe(client).await?.is_followed_by(node) {
         let waited = started_at.elapsed();
         if waited >= wait {
@@ -495,6 +497,8 @@ fn check_majority_without(quorum: &Quorum, node: i32) -> Result<(), CliError> {
 
 /// Removes a node's vote, and keeps the controller from restoring it.
 pub(super) async fn remove_vote(client: &Client, node: i32) -> Result<(), CliError> {
+    // A voter that has just stopped would otherwise count towards the remaining majority.
+    quorum::await_liveness(client).await;
     let quorum = quorum::describe(client).await?;
     let has_vote = quorum.members.iter().any(|member| member.id == node && votes(member));
     check_majority_without(&quorum, node)?;
@@ -527,6 +531,12 @@ async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -> Result<()
             ..Default::default()
         };
         let response = change(client, &what, &request, |response| response.error_code).await?;
+        if response.error_code == ErrorCode::NotLeaderOrFollower {
+            return Err(CliError::new(format!(
+                "the controller changed, so it is unknown whether node {node} still votes: start any stopped voter, \
+                 and repeat this command"
+            )));
+        }
         // The request of an interrupted run may have been granted just now. The last voter is refused with the same code.
         let is_last = quorum.members.iter().filter(|member| votes(member)).count() == 1;
         if is_last || response.error_code != ErrorCode::VoterNotFound {

@@ -274,6 +274,16 @@ fn recover_from_running_broker(security: &[&'static str]) {
 }
 
 #[test]
+fn a_voter_that_has_just_stopped_does_not_count_towards_the_remaining_majority() {
+    let cluster = ThreeVoters::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    wait_in_sync(&[&one, &two, &three]);
+    two.stop_cleanly();
+    let refusal = try_run(&one, &["cluster", "remove-voter", "3"]).unwrap_err();
+    assert!(refusal.contains("would be no majority"), "{refusal}");
+}
+
+#[test]
 fn a_removed_voter_no_longer_fails_the_sync_check() {
     let cluster = ThreeVoters::new();
     cluster.start([1, 2, 3]).into_iter().for_each(Broker::kill);
