@@ -167,6 +167,13 @@ impl StraysArgs {
                  continue without their logs with --allow-incomplete"
             )));
         }
+        if self.action == StrayAction::Adopt {
+            self.check_compared_brokers(
+                client,
+                &Vec::from_iter(listings.by_broker.iter().map(|(id, _)| id.0)),
+            )
+            .await?;
+        }
         let mut report = StraysReport {
             executed: self.execute.is_set(),
             logs: Vec::new(),
@@ -227,6 +234,25 @@ impl StraysArgs {
             }
         }
         Ok(report)
+    }
+
+    /// Names the `brokers` whose logs an adoption compares. Controllers with empty metadata know no others, so the first
+    /// broker that registers looks like the whole cluster.
+    async fn check_compared_brokers(&self, client: &Client, brokers: &[i32]) -> Result<(), CliError> {
+        if let [broker] = brokers
+            && !self.allow_incomplete
+            && super::quorum::describe(client).await?.leader != Some(*broker)
+        {
+            return Err(CliError::new(format!(
+                "only broker {broker} has registered, and other brokers may have longer logs: start them first, or add \
+                 --allow-incomplete if there are none"
+            )));
+        }
+        note(format!(
+            "comparing the logs of the brokers {}; start any other broker first, because it may have longer logs",
+            super::partitions::ids(brokers)
+        ));
+        Ok(())
     }
 
     /// Validates all named topics before the first adoption. `--all` instead recovers as many topics as it can.
