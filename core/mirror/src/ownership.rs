@@ -304,8 +304,13 @@ impl TargetTopics {
         match self.origin_of_subject(subject) {
             Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
             Some(TopicOrigin::Promoted | TopicOrigin::Retired | TopicOrigin::Unrelated) => false,
-            None => self.is_registry_following(),
+            None => self.is_registry_following() && !self.may_have_own_applications(),
         }
+    }
+
+    /// Whether the target has topics of its own, whose applications may use any subject that names no topic.
+    fn may_have_own_applications(&self) -> bool {
+        self.names(TopicOrigin::Unrelated).next().is_some() && !self.is_declared_standby()
     }
 
     /// Whether `topic` is promoted and no longer belongs to a mirror.

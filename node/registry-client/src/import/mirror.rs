@@ -84,9 +84,10 @@ impl Copier {
         let mut desired = self.contents.clone().without_shared_modes();
         desired.retain_purged(&self.import.desired);
         let mut permitted = self.import.prepare(desired).await?;
-        let keeps_global_level =
-            !self.import.topics.is_registry_following() || self.has_own_subjects().await?;
-        if keeps_global_level {
+        let is_registry_following = self.import.topics.is_registry_following();
+        let has_own_subjects = is_registry_following && self.has_own_subjects().await?;
+        if has_own_subjects {
+            self.pin_global_level(&mut permitted);
             permitted.omit_shared_settings(&self.import.present);
         }
         let purged = self.import.withhold_purged(&mut permitted).await?;
@@ -121,6 +122,10 @@ impl Copier {
         newer_versions.extend(target_only);
         let mut deleted_subjects = self.deleted_shared_subjects();
         deleted_subjects.retain(|name| !purged.contains(name));
+        let mut deviations = self.deviations(&failed);
+        if (has_own_subjects || !is_registry_following) && self.has_other_global_level() {
+            deviations.insert(0, "the global level".to_owned());
+        }
         Ok(SchemaReport {
             conflicts: blocking.map(conflict).collect(),
             newer_versions,
@@ -133,12 +138,7 @@ impl Copier {
                 followed,
             },
             unresolved_ids,
-            deviations: Vec::from_iter(
-                (keeps_global_level && self.has_other_global_level())
-                    .then(|| "the global level".to_owned())
-                    .into_iter()
-                    .chain(self.deviations(&failed)),
-            ),
+            deviations,
             restrictive_mode: mode
                 .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })
@@ -152,6 +152,25 @@ impl Copier {
             !desired.subjects.contains_key(name) && !topics.may_belong_to_copy(subject::split(name).1)
         };
         Ok(target.subjects(Deleted::Hidden).await?.iter().any(is_own))
+    }
+
+    /// Gives the source's global level to the copied subjects that would otherwise inherit the target's.
+    fn pin_global_level(&self, permitted: &mut Contents) {
+        let Some(global) = global_level(&self.import.desired) else { return };
+        if !self.has_other_global_level() {
+            return;
+        }
+        for (name, subject) in &mut permitted.subjects {
+            let is_copied =
+                self.import.is_following(name) || !self.import.present.subjects.contains_key(name);
+            let inherits = level(&subject.settings).is_none() || subject.settings.inherits(LEVEL);
+            if is_copied && inherits && subject::split(name).0.is_empty() {
+                subject.settings.config.get_or_insert_default().insert(LEVEL.to_owned(), global.into());
+                if let Some(inherited) = &mut subject.settings.inherited {
+                    inherited.remove(LEVEL);
+                }
+            }
+        }
     }
 
     fn has_other_global_level(&self) -> bool {
@@ -352,8 +371,10 @@ fn named_topic(name: &str) -> Option<&str> {
     Some(subject::split(name).1.rsplit_once('-')?.0)
 }
 
+const LEVEL: &str = "compatibilityLevel";
+
 fn level(settings: &Settings) -> Option<&str> {
-    settings.config.as_ref()?.get("compatibilityLevel")?.as_str()
+    settings.config.as_ref()?.get(LEVEL)?.as_str()
 }
 
 fn global_level(contents: &Contents) -> Option<&str> {
