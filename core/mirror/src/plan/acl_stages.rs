@@ -390,6 +390,20 @@ impl SyncDraft<'_> {
         }
     }
 
+    /// Returns a finding if the source has revoked `acl`, and another of its mirrors has copied and still keeps it.
+    fn sibling_grant_finding(&self, acl: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
+        let is_open = acl.permission == Permission::Allow
+            && self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+            && Authorizer::from_config(self.context.static_config).is_some();
+        is_open.then(|| {
+            let sentence = format!(
+                "Another mirror copied this ACL, and the source has removed it: {acl}. `highwater acl remove` ends it."
+            );
+            let copies = Vec::from_iter(topics.names(TopicOrigin::Copied));
+            MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(copies).needing(Decision::Acls)
+        })
+    }
+
     /// Reports the ACLs on resources other than topics that only the target has. Without a history, grants that an
     /// earlier mirror left behind look like the operator's own.
     pub(super) fn report_untracked_acls(
@@ -412,6 +426,8 @@ impl SyncDraft<'_> {
             if let Some(finding) =
                 self.failback_finding(acl, access).or_else(|| access.foreign_grant_finding(acl))
             {
+                self.findings.push(finding);
+            } else if let Some(finding) = self.sibling_grant_finding(acl, topics) {
                 self.findings.push(finding);
             } else if self.may_be_leftover(acl, access)
                 && let Some(finding) = access.decision(acl, "Only this cluster has this ACL")

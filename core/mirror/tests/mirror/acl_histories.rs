@@ -333,6 +333,21 @@ fn a_deleted_grant_needs_a_decision_after_the_source_replaces_it_or_is_forgotten
 }
 
 #[test]
+fn a_revoked_grant_that_another_mirror_keeps_needs_a_decision() {
+    for (resource_type, name) in [(Group, "readers"), (Cluster, CLUSTER_NAME)] {
+        let grant = Acl { permission: Allow, operation: All, resource_type, ..fence_acl(name) };
+        let mut migration = Migration::new(0);
+        migration.source.set(&grant, true);
+        migration.follow(MIRROR_NAME);
+        migration.make_writable(TOPICS[0]);
+        migration.source.set(&grant, false);
+        migration.follow(MIRROR_NAME);
+        let findings = migration.follow("second");
+        assert!(findings.iter().any(|it| it.decision() == Some(Decision::Acls)), "{findings:?}");
+    }
+}
+
+#[test]
 fn a_grant_that_only_the_target_has_needs_a_decision_in_a_failback() {
     for (resource_type, name) in [(Topic, "a1"), (Group, "readers"), (Cluster, CLUSTER_NAME)] {
         let grant = Acl { permission: Allow, operation: Describe, resource_type, ..fence_acl(name) };

@@ -70,6 +70,9 @@ struct Verified {
     moved_groups: Vec<String>,
     #[serde(flatten)]
     found: FindingsReport,
+    /// The number of notes that `promote` would refuse without a decision.
+    #[serde(skip)]
+    open_decisions: usize,
 }
 
 #[derive(Serialize)]
@@ -255,11 +258,18 @@ impl Verified {
                 not_copied: 0,
             }
         };
+        let copies = status.copies();
+        let is_open_decision = |finding: &&MirrorFinding| {
+            !copies.is_empty()
+                && finding.decision().is_some()
+                && finding.restricted_to(|it| copies.contains(it)).is_some()
+        };
         Self {
             mirror: status.name.clone(),
             topics: status.topics.iter().map(counts).collect(),
             groups: status.copied_groups.clone(),
             moved_groups: status.moved_groups.clone(),
+            open_decisions: findings.iter().filter(is_open_decision).count(),
             found: FindingsReport::of(findings),
         }
     }
@@ -579,6 +589,10 @@ fn human(verified: &Verified) -> String {
     if verified.found.differences.is_empty() && verified.found.not_compared.is_empty() {
         let starts_later = verified.topics.iter().any(|topic| topic.result == TopicResult::StartsLater);
         text += &match verified.topics.iter().map(|topic| topic.not_copied.unsigned_abs()).sum() {
+            _ if verified.open_decisions > 0 => format!(
+                "no difference in the records, but `promote` needs a decision about {}\n",
+                count(verified.open_decisions as u64, "note", "notes")
+            ),
             0 if starts_later => "no difference in the records that both clusters have\n".to_owned(),
             0 => "no difference\n".to_owned(),
             behind => {
