@@ -341,7 +341,8 @@ fn both_attempts_name_the_backup_that_has_the_expired_records() {
     old.kill();
 
     let first = fixture.idle_broker("first");
-    let report = fixture.run_ok(&address(&first), "restore URL --force --set retention.ms=1");
+    let report =
+        fixture.run_ok(&address(&first), "restore URL --force --set retention.ms=1 --allow-expired-records");
     let flags = report.split('`').find(|part| part.starts_with("--at")).unwrap();
     fixture.run_all(&address(&first), &["topic trim orders --all --execute", "backup now"]);
     first.kill();

@@ -195,7 +195,7 @@ fn a_truncation_does_not_bring_back_a_sequence_number_from_before_a_trim() {
 
     harness.follow(1);
     let (leader, position) = harness.replica.fetch_position().unwrap();
-    let (leader_epoch, offset, last_epoch) = (position.leader_epoch, position.offset, position.last_epoch);
+    let FetchPosition { leader_epoch, offset, last_epoch, .. } = position;
     let outcome = LeaderFetchOutcome::Diverging(EpochEnd { epoch: LeaderEpoch(0), end: Offset(14) });
     harness.input(ReplicaInput::Replicate(LeaderFetchResult {
         leader,
