@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 pub(super) const OWNER_FILE: &str = "meta.properties";
 pub(super) const OWNER_COPY_FILE: &str = "meta.properties.copy";
 pub(super) const RECOVERY_POINTS_FILE: &str = "recovery-points";
+const JOURNAL_FILE: &str = "journal";
 const LOG_ENDS_FILE: &str = "log-ends";
 const VOTE_FILE: &str = "quorum-state";
 
@@ -69,6 +70,11 @@ impl DataDirFiles<'_> {
     pub(super) fn recovery_point(&self, key: PartitionKey) -> RecoveryPoint {
         let (points, _) = RecoveryPoints::read(self.0, Path::new(DATA_DIR)).unwrap_or_default();
         points.get(&oracle_state::topic_partition_of(key)).copied().unwrap_or_default()
+    }
+
+    /// Returns the contents of the journal, which are empty if the node has none.
+    pub(super) fn journal(&self) -> Vec<u8> {
+        edit::read(self.0, &path_of(JOURNAL_FILE))
     }
 
     /// Whether every log has a readable topic id. A node needs those to rebuild `recovery-points`.

@@ -100,6 +100,16 @@ impl<'a> LogFiles<'a> {
         Ok(offsets.start)
     }
 
+    /// Returns the base offsets of the batches of which `journal` holds a copy.
+    pub(super) fn journaled_offsets(&self, journal: &[u8]) -> io::Result<Vec<i64>> {
+        let is_journaled = |batch: &&StoredBatch| {
+            let segment = edit::read(self.disk, &batch.path);
+            let header = &segment[batch.bytes.start as usize..][..HEADER_BYTES];
+            journal.windows(HEADER_BYTES).any(|bytes| bytes == header)
+        };
+        Ok(self.batches()?.iter().filter(is_journaled).map(|batch| batch.offsets.start).collect())
+    }
+
     /// Truncates the segment of `batch` at that batch's start.
     pub(super) fn truncate_at(&self, batch: &StoredBatch) -> io::Result<()> {
         edit::truncate(self.disk, &batch.path, batch.bytes.start)

@@ -90,6 +90,11 @@ impl SimCluster {
     ) -> io::Result<()> {
         let disk = self.machines[index].disk();
         let files = LogFiles::of_partition(disk, &log.topic, log.key.1);
+        // The node replays its journal when it starts, which can undo the shortening of a log.
+        let replayable = match edit {
+            LogEdit::Shorten => files.journaled_offsets(&DataDirFiles(disk).journal())?,
+            _ => Vec::new(),
+        };
         let first_lost = match edit {
             LogEdit::Remove => files.remove().map(|()| 0)?,
             LogEdit::Shorten => files.shorten(rng)?,
@@ -100,7 +105,7 @@ impl SimCluster {
         };
         let node = self.machines[index].id();
         self.world.record_key_event(format_args!("node {node}: {edit:?} of {log:?} at offset {first_lost}"));
-        let state = match first_lost < log.end {
+        let state = match first_lost < log.end && !replayable.contains(&first_lost) {
             true => LostLogState::Incomplete { page_cache_id: disk.page_cache_id()? },
             false => LostLogState::Suspect,
         };
