@@ -1,7 +1,7 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
-use super::acl_overlap::{may_share_requests, shares_user};
+use super::acl_overlap::{enclosing, may_share_requests, shares_user};
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use super::format_name_list;
@@ -12,7 +12,7 @@ use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
-use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
+use highwater_core::security::{Acl, Authorizer, Permission, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Compiles the pattern of an exclusion, which `mirror create` has validated. Returns `None` if it is empty.
@@ -126,6 +126,7 @@ impl SyncDraft<'_> {
 
     /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
     /// `--no-acls` or with a deleted or forgotten mirror, or in which an operator has revoked the principal's access.
+    /// The same applies to a topic of the target that has ACLs of its own.
     fn opening_grant_finding(
         &self,
         grant: &Acl,
@@ -143,19 +144,40 @@ impl SyncDraft<'_> {
             .forgotten_promotions()
             .filter(|name| grant.resource_type == ResourceType::Topic && grant.covers_name(name));
         opened.extend(forgotten.filter(|name| access.would_open(grant, name, source_acls)));
+        let reason = if opened.is_empty() {
+            opened = topics.covered_by(grant, TopicOrigin::Unrelated);
+            opened.retain(|name| {
+                self.has_own_acl(&narrow_to_topic(grant, name), source_acls, topics)
+                    && access.would_open(grant, name, source_acls)
+            });
+            "this cluster protects with its own ACLs"
+        } else if opened.iter().all(|name| self.has_moved_without_acls(name)) {
+            "moved with --no-acls"
+        } else {
+            "moved in an earlier stage"
+        };
         if opened.is_empty() || topics.is_declared_standby() {
             return None;
         }
-        let is_without_acls = opened.iter().all(|name| self.has_moved_without_acls(name));
-        let stage = if is_without_acls { "with --no-acls" } else { "in an earlier stage" };
         let sentence = format!(
-            "This ACL is not copied, because it would also open {}, which moved {stage}: {grant}. \
+            "This ACL is not copied, because it would also open {}, which {reason}: {grant}. \
              `highwater acl allow` sets it for the topics that you name.",
             format_name_list(&opened)
         );
         let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
         let copies = self.topics_lacking(grant, topics, TopicOrigin::Copied);
         Some(if copies.is_empty() { finding } else { finding.with_topics(copies).needing(Decision::Acls) })
+    }
+
+    /// Whether an operator of the target has set an ACL on the name or a prefix of the topic that `scope` names.
+    fn has_own_acl(&self, scope: &Acl, source_acls: &SortedSet<Acl>, topics: &TargetTopics) -> bool {
+        enclosing(&self.image().security().acls, scope).any(|acl| {
+            let is_from_a_source = source_acls.contains(acl)
+                || self.was_copied(acl)
+                || self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+                || topics.is_recorded_by_other_source(acl);
+            acl.name != WILDCARD && !is_from_a_source
+        })
     }
 
     /// Whether a promoted topic lacks `denial`, although the operator has neither left it out nor deleted it. As with

@@ -316,3 +316,16 @@ fn a_revoked_group_grant_stays_only_for_a_reader_of_an_unrelated_topic() {
     let findings = check_later_stage(&mut fixture, &[], &[own, needed]);
     assert!(findings.contains("--accept acls"), "{findings}");
 }
+
+#[test]
+fn a_wildcard_grant_does_not_open_a_topic_that_the_target_protects() {
+    let own = Acl { principal: "User:ada".to_owned(), ..grant("pay") };
+    let mut fixture = with_authorizer(first_stage(&[]));
+    migrate_other_source(&mut fixture, &[]);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(own.clone(), true))]);
+    let findings = check_later_stage(&mut fixture, &[grant("*")], std::slice::from_ref(&own));
+    assert!(findings.contains("would also open pay") && findings.contains("--accept acls"), "{findings}");
+
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(own, false))]);
+    check_later_stage(&mut fixture, &[grant("*")], &[grant("*")]);
+}
