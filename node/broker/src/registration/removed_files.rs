@@ -29,7 +29,7 @@ struct CheckState {
 }
 
 impl RemovedFilesCheck {
-    /// Returns the number of replicas whose newest segments were missing at their last check.
+    /// Returns the number of replicas whose oldest or newest segments were missing at their last check.
     pub(super) fn removed_count(&self) -> usize {
         self.0.lock().removed.len()
     }
@@ -59,10 +59,9 @@ impl RemovedFilesCheck {
 }
 
 fn is_segment_missing(replica: &Partition, data_dir: &DataDir) -> bool {
-    let Ok(Some(path)) = replica.inspect(|_, log| log.newest_segment_path()) else { return false };
-    data_dir
-        .context()
-        .disk
-        .open(&path, OpenMode::Read)
-        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    let paths = replica.inspect(|_, log| log.outer_segment_paths()).unwrap_or_default();
+    paths.iter().any(|path| {
+        let opened = data_dir.context().disk.open(path, OpenMode::Read);
+        opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    })
 }

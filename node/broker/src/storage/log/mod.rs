@@ -244,10 +244,11 @@ impl Log {
         self.pending.map_or_else(|| self.end(), |pending| pending.appended.base_offset)
     }
 
-    /// Returns the path of the newest segment that has records. Returns `None` if there is none, or the log is deleted.
-    pub(crate) fn newest_segment_path(&self) -> Option<PathBuf> {
-        let segment = self.segments.iter().rfind(|segment| segment.size > 0)?;
-        (!self.is_deleted).then(|| segment.file.path())
+    /// Returns the paths of the oldest and the newest segment that have records. A deleted log has none.
+    pub(crate) fn outer_segment_paths(&self) -> Vec<PathBuf> {
+        let mut segments = self.segments.iter().filter(|segment| segment.size > 0 && !self.is_deleted);
+        let outer = [segments.next(), segments.next_back()];
+        outer.into_iter().flatten().map(|segment| segment.file.path()).collect()
     }
 
     fn active(&self) -> &Segment {
