@@ -146,6 +146,8 @@ async fn preview_add(client: &Client, node: i32) -> Result<Voters, CliError> {
 
 /// Returns the directory with which `node` follows the quorum, or `None` if the node votes already.
 async fn directory_to_add(client: &Client, node: i32) -> Result<Option<Uuid>, CliError> {
+    // A node that has just stopped would otherwise get a vote, and the larger quorum could lack a majority.
+    quorum::await_liveness(client).await;
     let deadline = Instant::now() + DISCOVERY_TIME;
     loop {
         let quorum = quorum::describe(client).await?;
@@ -445,6 +447,12 @@ async fn change<R: Request + Sync>(
     loop {
         let response =
             client.send_to_controller(request).await.map_err(|error| CliError::call(what, &error))?;
+        if code_of(&response) == ErrorCode::NotLeaderOrFollower {
+            return Err(CliError::new(
+                "the controller changed, so it is unknown whether the voters have changed: start any stopped voter, \
+                 and repeat this command",
+            ));
+        }
         if code_of(&response) != ErrorCode::RequestTimedOut
             || started_at.elapsed() >= CONCURRENT_CHANGE_TIMEOUT
         {
@@ -531,12 +539,6 @@ async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -> Result<()
             ..Default::default()
         };
         let response = change(client, &what, &request, |response| response.error_code).await?;
-        if response.error_code == ErrorCode::NotLeaderOrFollower {
-            return Err(CliError::new(format!(
-                "the controller changed, so it is unknown whether node {node} still votes: start any stopped voter, \
-                 and repeat this command"
-            )));
-        }
         // The request of an interrupted run may have been granted just now. The last voter is refused with the same code.
         let is_last = quorum.members.iter().filter(|member| votes(member)).count() == 1;
         if is_last || response.error_code != ErrorCode::VoterNotFound {
