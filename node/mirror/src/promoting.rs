@@ -440,7 +440,7 @@ async fn source_ends(
     run: &MirrorRun,
     pending: &PendingTopics,
 ) -> Result<Vec<(TopicId, SourceEnds)>, SourceError> {
-    let mut ends_by_name = run.source()?.0.end_offsets(&pending.names).await?;
+    let mut ends_by_name = run.source()?.0.end_offsets_of(&run.mirror.cluster_id, &pending.names).await?;
     let mut ends = Vec::new();
     for (id, name) in pending.ids.iter().zip(&pending.names) {
         let topic_ends = ends_by_name

@@ -224,6 +224,17 @@ impl SourceClient {
         self.end_offsets_in(self.metadata(Some(topics), false).await?).await
     }
 
+    /// Like [`Self::end_offsets`], but fails unless the source is the cluster `cluster_id`.
+    pub(crate) async fn end_offsets_of(
+        &self,
+        cluster_id: &str,
+        topics: &[String],
+    ) -> Result<TopicEnds, SourceError> {
+        let metadata = self.metadata(Some(topics), false).await?;
+        check_cluster(cluster_id, metadata.cluster_id.as_deref().unwrap_or_default())?;
+        self.end_offsets_in(metadata).await
+    }
+
     async fn end_offsets_in(&self, metadata: MetadataResponse) -> Result<TopicEnds, SourceError> {
         let (mut ends, by_leader) = plan_end_offset_requests(metadata);
         let query_leader = |(leader, request): (BrokerId, ListOffsetsRequest)| async move {

@@ -158,3 +158,30 @@ fn truncation_replaces_a_topic_that_was_recreated_with_fewer_partitions() {
     new.run_ok("mirror promote old");
     assert_eq!(new.run_ok("consume orders"), numbers(20..28));
 }
+
+#[test]
+fn promote_does_not_take_another_cluster_for_a_recreated_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = stable_address();
+    let serve = |name| with_test_settings(Serve::at(&dir.path().join(name))).listen(&address).start();
+    let (source, target) = (serve("original"), start_broker());
+    let (old, new) = (Operator::at(&address), Operator::at(target.address()));
+    old.run_ok("topic create orders");
+    new.mirror(&old);
+    source.kill();
+
+    let _rebuilt = serve("rebuilt");
+    old.run_ok("topic create orders");
+    new.until("mirror status", "answers at the source's address");
+    new.assert_output("mirror promote old --timeout 30s", 1, "answers at the source's address");
+}
+
+#[test]
+fn a_wait_names_the_topics_that_another_mirror_has() {
+    let (source, target) = (start_broker(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders payments");
+    new.run_ok(&format!("mirror create first --from {} --topics orders --wait", old.address));
+    let second = format!("mirror create second --from {} --topics orders,payments --wait", old.address);
+    new.assert_output(&second, 0, "has not waited for that mirror");
+}
