@@ -100,7 +100,9 @@ pub fn resume(
                 notes.push(format!("{} goes on, and may keep keys that the source has deleted.", topic.name));
                 next.caught_up_at = None;
             }
-            None => {}
+            None => notes.extend(stops.first().map(|(_, stop)| {
+                format!("{} tries again, and stays stopped if this still applies: {stop}.", topic.name)
+            })),
         }
         // Only a truncation removes the cause of a stop. Otherwise the leader reports whether the partition has
         // recovered.

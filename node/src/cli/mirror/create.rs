@@ -214,6 +214,7 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
     found.sort_by_key(|finding| finding.decision().is_none());
     let mut notes =
         format_findings(&found, |it| !matches!(it, FindingVerdict::Excluded | FindingVerdict::Differs));
+    notes.splice(..0, named_topics_of_other_mirrors(&status, &found)?);
     notes.retain(|note| !reported.contains(note));
     let notes = findings::section("notes", &truncate_notes(&scope.mirror, notes));
     note(format!(
@@ -222,6 +223,18 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
         notes.trim_end()
     ));
     Ok(())
+}
+
+/// Returns a note for each topic that `--topics` names in full, but that another mirror copies.
+fn named_topics_of_other_mirrors(
+    status: &MirrorStatus,
+    found: &[MirrorFinding],
+) -> Result<Vec<String>, CliError> {
+    let selection =
+        MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
+    let is_named = |it: &&MirrorFinding| it.topics.iter().any(|name| selection.named_topics.contains(name));
+    let taken = found.iter().filter(|it| it.is_in_other_mirror()).filter(is_named);
+    Ok(taken.map(|finding| format!("{finding} This command has not waited for that mirror.")).collect())
 }
 
 fn truncate_notes(mirror: &str, mut notes: Vec<String>) -> Vec<String> {

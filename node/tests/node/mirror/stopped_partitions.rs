@@ -59,7 +59,7 @@ fn a_recreated_source_topic_keeps_its_copy_until_truncation() {
     old.run_ok("topic create orders");
     old.produce("orders", 20..28);
     new.until("mirror status", "deleted and created again");
-    new.run_ok("mirror resume old");
+    new.assert_output("mirror resume old", 0, "stays stopped if this still applies");
     new.assert_output("mirror status --wait", 1, "deleted and created again");
     assert_eq!(new.run_ok("consume orders"), numbers(0..5));
 
