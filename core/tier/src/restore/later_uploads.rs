@@ -41,15 +41,15 @@ impl PartitionObjectReader<'_> {
 }
 
 /// Returns the topics with records that were uploaded after `backup` in `generations`, each with the earliest time after
-/// the backup that includes them all. Searches only the topic `topic_id` if there is one. Downloads no chunks.
+/// the backup that includes them all. Searches only the topics `only`, unless that is empty. Downloads no chunks.
 pub(super) async fn find_ends_of_uploads(
     store: &dyn Store,
     backup: &MetadataBackup,
     generations: &SortedSet<u32>,
-    topic_id: Option<TopicId>,
+    only: &[TopicId],
 ) -> Result<SortedMap<TopicId, Timestamp>, StoreError> {
     let mut searches = Vec::new();
-    for topic in backup.image.topics().filter(|topic| topic_id.is_none_or(|id| id == topic.id)) {
+    for topic in backup.image.topics().filter(|topic| only.is_empty() || only.contains(&topic.id)) {
         for partition in partitions_of(topic) {
             searches.push(Box::pin(newest_later_timestamp(
                 store,

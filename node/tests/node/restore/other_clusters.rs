@@ -31,3 +31,21 @@ fn a_topic_from_an_earlier_time_has_the_protection_of_its_last_backup() {
     let acls = fixture.run_ok(&staging, "acl list");
     assert!(acls.contains("bob") && acls.contains("zoe") && !acls.contains("eve"), "{acls}");
 }
+
+#[test]
+fn a_topic_comes_with_the_schemas_that_were_uploaded_after_the_newest_backup() {
+    let [fixture, staging_fixture] = [Fixture::new(), Fixture::new()];
+    let production = fixture.idle_broker("data");
+    fixture.run_ok(&address(&production), "schema register other-value order.avsc");
+    fixture.run_all(&address(&production), SAVE_TEN_ORDERS);
+    let backups = fixture.objects_named("/metadata/");
+    fixture.run_all(&address(&production), &["schema register orders-value order.avsc", "backup now"]);
+    production.kill();
+    for later in fixture.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
+        std::fs::remove_file(later).unwrap();
+    }
+
+    let staging = staging_fixture.idle_broker("data");
+    fixture.run_ok(&address(&staging), "restore URL --read-only --topic orders");
+    assert_line(&fixture.run_ok(&address(&staging), "schema list"), &["orders-value"]);
+}

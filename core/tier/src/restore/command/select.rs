@@ -6,6 +6,7 @@ use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
 use crate::relocation::StoreMove;
 use crate::restore::later_uploads::find_ends_of_uploads;
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::ExistingTopic;
 use highwater_core::time::Timestamp;
@@ -164,7 +165,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     async fn find_end_of_store(&self, selection: &Selection) -> Result<Option<Timestamp>, RestoreError> {
         let backup = &selection.selected.backup;
         let generations = selection.history.generations_from(selection.branch, backup.name);
-        let search = find_ends_of_uploads(&*self.source.store, backup, &generations, selection.topic_id);
+        let mut topics = Vec::from_iter(selection.topic_id);
+        // A record can reach a backup before its schema does. After an older backup, the later schemas may instead
+        // belong to the successor of a deleted topic.
+        if selection.topic_id.is_some() && selection.is_newest && !self.params.skip_schemas {
+            topics.push(SCHEMAS_TOPIC_ID);
+        }
+        let search = find_ends_of_uploads(&*self.source.store, backup, &generations, &topics);
         let ends = self.request(self.source, "searching for later uploads", search).await?;
         Ok(ends.into_values().max())
     }
