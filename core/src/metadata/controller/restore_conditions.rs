@@ -107,7 +107,7 @@ impl Controller {
                 "To restore the topic with weaker protection, add --allow-weaker-settings."
             };
             let mut message = format!("{} {advice}", blocking.join(" "));
-            // The same flag accepts this loss, so the operator must learn of it now.
+            // The operator should learn of both obstacles in one attempt.
             let has_expired = |topic| restoration.conditions.has_only_expired_records(topic);
             if restoration.generation.is_none() && restoration.topics.iter().any(has_expired) {
                 message = format!("{message} {ALL_RECORDS_EXPIRED}");

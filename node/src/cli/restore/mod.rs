@@ -103,8 +103,7 @@ pub(super) struct RestoreArgs {
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
     /// Continue even if the restored records would have weaker access control, for example because this cluster does
-    /// not enforce ACLs. Also continue if group offsets would expire sooner than in the original cluster, or if
-    /// retention would delete all records of the topic given in --topic
+    /// not enforce ACLs. Also continue if group offsets would expire sooner than in the original cluster
     #[arg(long)]
     allow_weaker_settings: bool,
     /// Continue even if a topic's retention would immediately delete all its restored records

@@ -250,7 +250,7 @@ fn dry_runs_predict_refusals_and_change_nothing() {
     );
     fixture.assert_fails("", &format!("{expired} --topic orders"), "would be deleted at once");
     assert_line(
-        &fixture.run_ok("", &format!("{expired} --topic orders --allow-weaker-settings")),
+        &fixture.run_ok("", &format!("{expired} --topic orders --allow-expired-records")),
         &["checks no cluster"],
     );
 

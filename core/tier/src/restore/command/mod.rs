@@ -194,8 +194,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 
     /// Rejects a plan with topics whose retention would delete all their records, unless the operator has allowed that.
     fn check_expiry(&self, plan: &RestorePlan) -> Result<(), RestoreError> {
-        let is_topic_accepted = self.params.topic.is_some() && self.params.allow_weaker_settings;
-        if self.params.allow_expired_records || is_topic_accepted {
+        if self.params.allow_expired_records {
             return Ok(());
         }
         let RestorePayload { topics, conditions, .. } = &plan.restoration;

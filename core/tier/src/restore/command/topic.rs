@@ -116,6 +116,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         plan.rename_topic_id(self.copy_id);
         self.validate(target, &plan, self.find_weaker_protection(&plan, &summary, new_name)).await?;
+        // The controller takes --allow-weaker-settings as consent to this loss, although it may be meant for an ACL.
+        self.check_expiry(&plan)?;
         // Copying may take long, so the schemas that are known without it are checked first.
         Box::pin(self.plan_schema_import(target, &schemas, name, &SortedSet::new())).await?;
         self.confirm_store(target, home).await?;
