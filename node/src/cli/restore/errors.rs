@@ -368,6 +368,11 @@ fn describe_search(BackupSearch { url, params, branches, other_topics }: &Backup
     if available.is_empty() {
         available.push("the cluster that owns it has not written one".to_owned());
     }
+    if let Some(id) = params.branch
+        && branches.iter().all(|branch| branch.id != id)
+    {
+        return CliError::new(format!("{url} has no backup on branch {id}{}", indented(available.iter())));
+    }
     // Another backup cannot help with a time that an existing one already follows.
     let mut backups = branches.iter().flat_map(|branch| &branch.backups);
     if params.at.is_some_and(|at| backups.any(|backup| backup.time > at)) {

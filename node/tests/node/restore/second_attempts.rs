@@ -540,3 +540,30 @@ fn a_missing_manifest_is_not_the_end_of_the_store() {
     }
     fixture.assert_fails("", &preview, "offsets 10 to 19");
 }
+
+#[test]
+fn the_consent_to_weaker_access_does_not_cover_expired_records() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let restore = format!("{COPY} --set retention.ms=1 --allow-weaker-settings");
+    fixture.assert_fails(&bootstrap, &restore, "--allow-expired-records");
+    fixture.run_ok(&bootstrap, &format!("{restore} --allow-expired-records"));
+}
+
+#[test]
+fn the_denials_of_a_preview_copy_do_not_block_a_cluster_restore() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_ok(&address(&old), "acl deny -u eve -o read -t orders");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let at = at_now();
+    fixture.run_all(&address(&old), &[PRODUCE, &format!("{COPY} {at}"), "backup now"]);
+    old.kill();
+
+    fixture.assert_fails("", "restore URL --dry-run --branch 7", "has no backup on branch 7");
+    let new = fixture.idle_broker("new");
+    let report = fixture.run_ok(&address(&new), &format!("restore URL --force {at}"));
+    assert_line(&report, &["lacks these denials", "\"copy\""]);
+}

@@ -21,6 +21,7 @@ use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
 use crate::restore::RestorePlan;
 use highwater_core::metadata::restoration::RestorePayload;
 use highwater_core::metadata::{ConfigResource, Record};
+use highwater_core::security::{Acl, PatternType, ResourceType};
 use std::time::Duration;
 
 /// How long the command waits for offline nodes of the new cluster.
@@ -104,11 +105,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             return None;
         }
         let changes = &plan.acl_changes;
-        let acls = [&changes.revoked_grants, &changes.outdated_grants, &changes.missing_denials];
+        // A denial on a topic that is not restored, such as a later copy, protects no restored record.
+        let is_on_absent_topic = |acl: &&Acl| {
+            acl.resource_type == ResourceType::Topic
+                && acl.pattern == PatternType::Literal
+                && !plan.restoration.topics.iter().any(|topic| acl.covers_name(&topic.name))
+        };
+        let denials = changes.missing_denials.iter().filter(|acl| !is_on_absent_topic(acl));
+        let acls = changes.revoked_grants.iter().chain(&changes.outdated_grants).chain(denials);
         // A protective grant locks other users out of a resource that would be open without it.
-        let acls = Vec::from_iter(
-            acls.into_iter().flatten().filter(|acl| !changes.protective_grants.contains(acl)).cloned(),
-        );
+        let acls = Vec::from_iter(acls.filter(|acl| !changes.protective_grants.contains(acl)).cloned());
         let users = changes.outdated_users.clone();
         let has_revocations = !acls.is_empty() || !users.is_empty();
         has_revocations.then_some(RestoreError::RevokedAccess { acls, users })
