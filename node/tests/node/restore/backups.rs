@@ -320,6 +320,8 @@ fn a_node_without_the_store_does_not_lead_with_fewer_records_than_the_backup() {
     first.kill();
     let data = fixture.dir.path().join("data");
     std::fs::write(data.join("orders-0/00000000000000000000.log"), b"").unwrap();
+    // The partition stays offline until the operator gives up the end of its log in this way.
+    std::fs::remove_file(data.join("recovery-points")).unwrap();
 
     let without_store = Serve::at(&data).start();
     without_store.wait_for_log("the partition has no leader until the object store");
