@@ -14,7 +14,7 @@ use highwater_core::security::scram::Hash;
 use highwater_core::security::{Acl, Operation, PatternType, Permission, Resource};
 use highwater_core::sorted::SortedSet;
 
-/// The number of preceding backups that [`read_acl_history`] reads before it starts to skip some.
+/// The number of preceding backups that [`sample_backups`] returns before it starts to skip some.
 const CONSECUTIVE_BACKUPS: usize = 8;
 
 /// The operator's decision on the denials that a deleted topic once had, and that were removed since.
@@ -171,16 +171,28 @@ impl AclChanges {
         let mut changes = Self::between(restored, newest, None);
         // The oldest readable backup stands in for a parent that is gone.
         let names = Vec::from_iter(branch.backups.iter().rev().copied().chain(branch.parent));
-        if let Some(start) = newest_backup(store, &names).await? {
-            let image = &start.backup.image;
-            if branch.parent == Some(start.backup.name) {
-                changes.later_denials.retain(|denial| !image.security().acls.contains(denial));
+        let start = newest_backup(store, &names).await?;
+        if let Some(start) = start.as_ref().filter(|start| branch.parent == Some(start.backup.name)) {
+            changes.later_denials.retain(|denial| !start.backup.image.security().acls.contains(denial));
+        }
+        let users = users_with_revoked_credentials(restored, newest);
+        let mut add_revocations_since = |earlier: &MetadataImage| {
+            let had_grant = |grant: &&Acl| earlier.security().acls.contains(grant);
+            self.outdated_grants.extend(changes.revoked_grants.iter().filter(had_grant).cloned());
+            let revoked_users = users_with_revoked_credentials(earlier, newest);
+            self.add_outdated_users(revoked_users.into_iter().filter(|user| users.contains(user)), newest);
+        };
+        if let Some(start) = &start {
+            add_revocations_since(&start.backup.image);
+        }
+        // An operator may have given the same access again on this branch, and revoked it later.
+        if !changes.revoked_grants.is_empty() || !users.is_empty() {
+            let own = Vec::from_iter(branch.backups.iter().copied().filter(|it| Some(*it) > branch.parent));
+            for name in sample_backups(&own) {
+                if let Ok(saved) = load_backup(store, name).await? {
+                    add_revocations_since(&saved.image);
+                }
             }
-            changes.revoked_grants.retain(|grant| image.security().acls.contains(grant));
-            self.outdated_grants.extend(changes.revoked_grants);
-            let revoked_users = users_with_revoked_credentials(image, newest);
-            let users = users_with_revoked_credentials(restored, newest);
-            self.add_outdated_users(users.into_iter().filter(|user| revoked_users.contains(user)), newest);
         }
         self.missing_denials.extend(changes.later_denials);
         self.missing_grants.extend(protective_grants(restored, newest, None));
@@ -249,8 +261,6 @@ pub(super) async fn find_earlier_acls(
 }
 
 /// Returns the ACLs of `topic` in each of a sample of the backups before `backup`, newest first.
-///
-/// The search goes back to the topic's creation at doubling distances, so it reads 16 of a day's 1,440 backups.
 pub(super) async fn read_acl_history(
     store: &dyn Store,
     history: &History,
@@ -260,11 +270,8 @@ pub(super) async fn read_acl_history(
     let mut earlier = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
     earlier.retain(|name| *name < backup);
     let mut states = Vec::new();
-    for distance in 1..=earlier.len() {
-        if distance > CONSECUTIVE_BACKUPS && !distance.is_power_of_two() && distance < earlier.len() {
-            continue;
-        }
-        let Ok(saved) = load_backup(store, earlier[earlier.len() - distance]).await? else { continue };
+    for name in sample_backups(&earlier) {
+        let Ok(saved) = load_backup(store, name).await? else { continue };
         if saved.image.topic_by_id(topic.id).is_none() {
             break;
         }
@@ -272,6 +279,15 @@ pub(super) async fn read_acl_history(
         states.push(acls.cloned().collect());
     }
     Ok(states)
+}
+
+/// Iterates over a sample of `backups`, from the newest to the oldest. The distances double, so the sample has 16 of a
+/// day's 1,440 backups.
+fn sample_backups(backups: &[BackupName]) -> impl Iterator<Item = BackupName> {
+    let is_sampled = |distance: &usize| {
+        *distance <= CONSECUTIVE_BACKUPS || distance.is_power_of_two() || *distance == backups.len()
+    };
+    (1..=backups.len()).filter(is_sampled).map(|distance| backups[backups.len() - distance])
 }
 
 /// Returns the last of the `later` backups that has `topic` with its ACLs there, or its own ACLs if none has.

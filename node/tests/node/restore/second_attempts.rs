@@ -567,3 +567,22 @@ fn the_denials_of_a_preview_copy_do_not_block_a_cluster_restore() {
     let report = fixture.run_ok(&address(&new), &format!("restore URL --force {at}"));
     assert_line(&report, &["lacks these denials", "\"copy\""]);
 }
+
+#[test]
+fn a_grant_that_another_branch_added_again_and_revoked_needs_an_order() {
+    const GRANT: &str = "acl allow -u bob -o read -t orders";
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let restore = format!("restore URL --force {}", at_now());
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now", GRANT, "backup now"]);
+    old.kill();
+
+    let first = fixture.idle_broker("first");
+    let revoke = "acl remove --user bob --topic orders";
+    fixture.run_all(&address(&first), &[&restore, GRANT, "backup now", revoke, "backup now"]);
+    first.kill();
+
+    let second = fixture.idle_broker("second");
+    fixture.assert_fails(&address(&second), "restore URL --force --branch 0", "this grant returns");
+}
