@@ -96,7 +96,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              to grant them again, add --allow-weaker-settings",
             indented(grants.iter())
         )),
-        RevokedAccess { acls, users } => describe_revoked_access(&acls, &users),
+        RevokedAccess { acls, protections, users } => describe_revoked_access(&acls, &protections, &users),
         UnreadableBackups { reasons, readable } => refusal(format!(
             "{} damaged, and may have further records, topics or changes of access:{}\n  \
              put the objects back from a copy of the store, or restore the backup of {} with --skip-damaged",
@@ -233,17 +233,20 @@ fn refusal(reason: impl Display) -> CliError {
     CliError::new(format!("nothing is restored, because {reason}"))
 }
 
-fn describe_revoked_access(acls: &[Acl], users: &[String]) -> CliError {
+fn describe_revoked_access(acls: &[Acl], protections: &[Acl], users: &[String]) -> CliError {
     let acls = acls.iter().map(|acl| match acl.permission {
         Permission::Allow => format!("this grant returns: {acl}"),
         Permission::Deny => format!("this denial is missing: {acl}"),
     });
+    let protections = protections
+        .iter()
+        .map(|acl| format!("without this grant, its resource may be open to everyone: {acl}"));
     let users = users.iter().map(|user| format!("the old password of {user} works again"));
     refusal(format!(
         "the restore would undo changes of access that later backups have:{}\n  \
          keep the clients stopped, add --allow-weaker-settings, and then repeat the changes that you still need, with \
          `highwater acl` and `highwater user`",
-        indented(Vec::from_iter(acls.chain(users)).iter())
+        indented(Vec::from_iter(acls.chain(protections).chain(users)).iter())
     ))
 }
 

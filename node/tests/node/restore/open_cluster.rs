@@ -32,7 +32,9 @@ fn first_grants_count_as_protection() {
     old.kill();
 
     let new = open_broker(&fixture, "new");
-    let report = fixture.run_ok(&address(&new), &format!("restore URL --force --at @{at}"));
+    let restore = format!("restore URL --force --at @{at}");
+    fixture.assert_fails(&address(&new), &restore, "may be open to everyone");
+    let report = fixture.run_ok(&address(&new), &format!("{restore} --allow-weaker-settings"));
     assert_line(&report, &["grants of other backups", "User:ada"]);
     assert_line(&report, &["lacks these grants", "User:bob"]);
     fixture.assert_fails(&address(&new), "consume orders", "TOPIC_AUTHORIZATION_FAILED");

@@ -105,7 +105,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             return None;
         }
         let changes = &plan.acl_changes;
-        // A denial on a topic that is not restored, such as a later copy, protects no restored record.
+        // An ACL on a topic that is not restored, such as a later copy, protects no restored record.
         let is_on_absent_topic = |acl: &&Acl| {
             acl.resource_type == ResourceType::Topic
                 && acl.pattern == PatternType::Literal
@@ -116,8 +116,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         // A protective grant locks other users out of a resource that would be open without it.
         let acls = Vec::from_iter(acls.filter(|acl| !changes.protective_grants.contains(acl)).cloned());
         let users = changes.outdated_users.clone();
-        let has_revocations = !acls.is_empty() || !users.is_empty();
-        has_revocations.then_some(RestoreError::RevokedAccess { acls, users })
+        let protections =
+            Vec::from_iter(changes.missing_grants.iter().filter(|acl| !is_on_absent_topic(acl)).cloned());
+        let has_revocations = !acls.is_empty() || !protections.is_empty() || !users.is_empty();
+        has_revocations.then_some(RestoreError::RevokedAccess { acls, protections, users })
     }
 
     /// Replaces the delete delay in `records` with that of the store's newest backup. The delay decides how long the

@@ -48,7 +48,8 @@ pub enum RestoreError {
     /// These grants of the original were revoked under `name`, to which the restore would return them.
     RevokedGrants { name: String, grants: Vec<Acl> },
     /// A restored cluster would regain these grants or lack these denials, and accept the old passwords of these users.
-    RevokedAccess { acls: Vec<Acl>, users: Vec<String> },
+    /// It would also lack the `protections`: the grants without which a resource is open to everyone.
+    RevokedAccess { acls: Vec<Acl>, protections: Vec<Acl>, users: Vec<String> },
     /// Newer backups than the one from the time `readable` fit the request, but cannot be read, for these `reasons`.
     UnreadableBackups { reasons: Vec<String>, readable: Timestamp },
     /// The backup references these damaged or missing objects.
