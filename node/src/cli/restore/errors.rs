@@ -347,7 +347,8 @@ fn describe_choice(topic: Option<&str>, candidates: &[Candidate], current_branch
         topic.map_or("branches of backups".to_owned(), |name| format!("topics with the name {name}"));
     refusal(format!(
         "{} {choices} fit the request; add one of these flags:{}\n  \
-         a restore to a time also brings the records between a backup and that time; a dry run shows where each log ends",
+         these counts omit the records that were uploaded after a backup, which a restore also brings; a dry run shows \
+         where each log ends",
         candidates.len(),
         indented(lines)
     ))

@@ -229,5 +229,7 @@ fn restored_before(
     restored_at: Timestamp,
     trimmed: Vec<PartitionRange>,
 ) -> RestoreOutcome {
-    RestoreOutcome::RestoredBefore { restored_at, state_time: earlier.state_time(), trimmed }
+    // Without a requested time, the restore may have gone beyond its backup's.
+    let state_time = earlier.details.time.as_ref().map(|time| time.at);
+    RestoreOutcome::RestoredBefore { restored_at, state_time, trimmed }
 }
