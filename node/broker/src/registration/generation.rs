@@ -41,7 +41,7 @@ impl GenerationReporter {
             match data_dir.write_generation(generation) {
                 Ok(()) => *last = Some(WrittenGeneration { generation, ends }),
                 Err(error) => {
-                    tracing::debug!(%error, "failed to write the generation; the next report retries")
+                    tracing::debug!(%error, "failed to write the generation; the next report retries");
                 }
             }
         }
