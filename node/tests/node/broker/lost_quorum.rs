@@ -374,6 +374,11 @@ fn the_list_of_nodes_shows_how_stopped_nodes_affect_the_cluster() {
     });
 }
 
+fn quorum_epoch(node: &Broker) -> i64 {
+    let quorum = wait_for_output(node, &["cluster", "quorum", "--json"], |_| true);
+    serde_json::from_str::<serde_json::Value>(&quorum).unwrap()["epoch"].as_i64().expect("an epoch")
+}
+
 #[test]
 fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_directory() {
     let cluster = ThreeVoters::new();
@@ -385,10 +390,17 @@ fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_dire
     let snapshot = cluster.root.path().join("snapshot");
     let copied = std::process::Command::new("cp").arg("-a").args([&cluster.dir(2), &snapshot]).status();
     assert!(copied.unwrap().success());
-    cluster.start([2, 3]).into_iter().for_each(Broker::kill);
+    let majority = cluster.start([2, 3]);
+    let original_epoch = quorum_epoch(&majority[1]);
+    majority.into_iter().for_each(Broker::kill);
     fs::remove_dir_all(cluster.dir(2)).unwrap();
     fs::rename(&snapshot, cluster.dir(2)).unwrap();
-    let forked = cluster.start([1, 2]);
+    let mut forked = cluster.start([1, 2]);
+    // Node 3 ignores a leader of an older epoch, and would therefore never compare the histories.
+    while quorum_epoch(&forked[0]) < original_epoch {
+        forked.into_iter().for_each(Broker::kill);
+        forked = cluster.start([1, 2]);
+    }
     // If node 3 won an election before it refused a leader, both sides would store evidence against the other.
     let original = cluster.serve(3).set("controller.quorum.election.timeout.ms=600000").spawn();
     let has_observed_fork = |id| cluster.dir(id).join("__cluster_metadata-0/observed-fork").exists();
