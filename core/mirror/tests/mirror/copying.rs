@@ -159,7 +159,7 @@ pub(crate) fn divergence_is_found_at_its_first_offset_and_truncated_only_on_requ
         assert_eq!(report.state, CopyState::Stopped(MirrorStop::Diverged(Offset(lost_from))), "seed {seed}");
         assert_eq!((report.end.0, fixture.copier.take_stops().len()), (3 * batches as i64, 1), "seed {seed}");
 
-        assert!(fixture.resume(false).is_empty());
+        assert!(fixture.resume(false).concat().contains("stays stopped"), "seed {seed}");
         fixture.run(500);
         assert_eq!(fixture.state(0), report.state, "seed {seed}");
         let notes = fixture.resume(true);

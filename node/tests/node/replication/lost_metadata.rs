@@ -210,8 +210,9 @@ fn a_broker_refuses_metadata_that_are_older_than_its_logs() {
     std::fs::remove_dir_all(&broker_metadata).unwrap();
     let _controller = commands[0].start();
     cluster.nodes[1] = Some(commands[1].start());
-    Retry::within(TEST_TIMEOUT)
-        .run(|| cluster.try_run(&["cluster", "strays", "adopt", "orders", "--execute"], ""));
+    // Empty metadata cannot tell that the cluster had only this broker.
+    let adopt = ["cluster", "strays", "adopt", "orders", "--execute", "--allow-incomplete"];
+    Retry::within(TEST_TIMEOUT).run(|| cluster.try_run(&adopt, ""));
     assert_eq!(cluster.consume("orders"), Vec::from_iter(0..4));
 }
 
