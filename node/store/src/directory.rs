@@ -103,12 +103,14 @@ impl ObjectFiles {
     fn put(&self, name: &str, parts: &[Bytes], if_exists: IfExists) -> Result<(), StoreError> {
         let path = self.path(name)?;
         let to_error = |error| self.to_store_error("write", name, &error);
-        if !self.check_exists()? || !self.root.join(STAGING_DIR).exists() {
-            create_directories_durably(&self.root.join(STAGING_DIR)).map_err(to_error)?;
+        let staging = self.root.join(STAGING_DIR);
+        if !self.check_exists()? {
+            create_directories_durably(&staging).map_err(to_error)?;
             self.was_seen.store(true, Ordering::Relaxed);
         }
+        self.create_below_root(&staging).map_err(to_error)?;
         self.remove_leftovers();
-        let mut file = NamedTempFile::new_in(self.root.join(STAGING_DIR)).map_err(to_error)?;
+        let mut file = NamedTempFile::new_in(&staging).map_err(to_error)?;
         for part in parts {
             file.as_file_mut().write_all(part).map_err(to_error)?;
         }
@@ -127,12 +129,10 @@ impl ObjectFiles {
     fn publish(&self, mut file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {
         let directory = path.parent().expect("an object's path is inside the root");
         for _ in 0..PUBLISH_ATTEMPTS_MAX {
-            match private_dir_builder().create(directory) {
+            match self.create_below_root(directory) {
                 // A concurrent deletion removed a parent directory, perhaps just after another writer created
                 // it.
-                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
-                    continue;
-                }
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 created => created?,
             }
             let moved = match if_exists {
@@ -153,6 +153,17 @@ impl ObjectFiles {
             }
         }
         Err(io::Error::other("its directory cannot be made"))
+    }
+
+    /// Creates `directory` and its missing parents, but never the root. A write that is in flight when the store
+    /// vanishes would otherwise start a second store in its place.
+    fn create_below_root(&self, directory: &Path) -> io::Result<()> {
+        let missing =
+            Vec::from_iter(directory.ancestors().take_while(|dir| *dir != self.root && !dir.is_dir()));
+        missing.into_iter().rev().try_for_each(|dir| match private_dir_builder().create(dir) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            created => created,
+        })
     }
 
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
@@ -328,18 +339,36 @@ fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 /// secrets.
 fn private_dir_builder() -> DirBuilder {
     let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700);
+    builder.mode(0o700);
     builder
 }
 
 /// Creates a directory and its missing parents, and syncs the new directory entries to disk.
 fn create_directories_durably(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|directory| !directory.exists()).count();
-    private_dir_builder().create(path)?;
+    private_dir_builder().recursive(true).create(path)?;
     path.ancestors().skip(1).take(missing).try_for_each(sync_directory)
 }
 
 /// Syncs a directory to disk. A directory that no longer exists was empty, so that is not an error.
 fn sync_directory(directory: &Path) -> io::Result<()> {
     ignore_not_found(File::open(directory))?.map_or(Ok(()), |directory| directory.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_in_flight_does_not_recreate_a_vanished_store() {
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("store");
+        let files = DirectoryStore::open(root.clone()).unwrap().files;
+        files.put("topics/first", &[], IfExists::Fail).unwrap();
+        let staged = NamedTempFile::new_in(root.join(STAGING_DIR)).unwrap();
+
+        fs::rename(&root, parent.path().join("moved")).unwrap();
+        files.publish(staged, &root.join("topics/second"), IfExists::Fail).unwrap_err();
+        assert!(!root.exists());
+    }
 }

@@ -60,7 +60,9 @@ async fn a_store_outage_and_its_recovery_are_reported() {
     assert_eq!(store_status(&broker, "plain"), Value::Null);
     let text = broker.command("topic describe words");
     assert!(text.contains("IN THE STORE") && text.matches("0-1").count() >= 2, "{text}");
-    assert!(metric(&broker, "highwater_store_bytes{topic=\"words\"}") > Some(0.0));
+    wait_until("the stored bytes are counted", || {
+        metric(&broker, "highwater_store_bytes{topic=\"words\"}") > Some(0.0)
+    });
 
     fs::rename(root.path().join("store"), root.path().join("away")).unwrap();
     client.append("words", 0, &[b"three"]).await.unwrap();
@@ -69,7 +71,9 @@ async fn a_store_outage_and_its_recovery_are_reported() {
     });
     wait_until("the failure gauge is set", || metric(&broker, "highwater_store_failing") == Some(1.0));
     assert!(store_status(&broker, "words")["upload_lag_bytes"].as_u64() > Some(0));
-    assert!(broker.command("cluster nodes").contains("node 1: the object store has failed"));
+    wait_for_output(&broker, &["cluster", "nodes"], |text| {
+        text.contains("node 1: the object store has failed")
+    });
     assert_eq!(broker.admin_get("/readyz").0, 200);
 
     fs::rename(root.path().join("away"), root.path().join("store")).unwrap();
