@@ -233,6 +233,14 @@ impl RecoveryPoints {
         self.content.lock().points.insert(tp, point);
     }
 
+    /// Sets a log's recovery point and writes the file. If the write fails, the previous point stays in effect, so
+    /// that a reopened log creates no segment at an offset that the file does not record.
+    pub(super) fn set_durably(&self, tp: TopicPartition, point: RecoveryPoint) -> Result<(), LogError> {
+        let mut persisted_flushed = self.persisted_flushed.lock();
+        let previous = self.content.lock().points.insert(tp, point);
+        self.write_locked(&mut persisted_flushed).inspect_err(|_| self.set(tp, previous.unwrap_or_default()))
+    }
+
     /// Removes the recovery point and the recorded end offset of a deleted log.
     pub fn remove(&self, tp: TopicPartition) {
         if self.content.lock().points.remove(&tp).is_some() {

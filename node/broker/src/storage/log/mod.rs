@@ -453,8 +453,7 @@ impl Log {
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
         let position = LogPosition::start_of(offset);
         let point = RecoveryPoint { log_start: offset, flushed: offset, position, cleaned: offset };
-        self.recovery_points.set(self.tp, point);
-        self.recovery_points.write()?;
+        self.recovery_points.set_durably(self.tp, point)?;
         self.substitute_empty_segment(0, offset, now)?;
         self.flush.on_reset(offset);
         self.log_start = offset;

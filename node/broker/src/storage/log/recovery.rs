@@ -387,6 +387,10 @@ impl LogRecovery<'_> {
                     )?);
                 }
                 Some(fault) => {
+                    // A log that stays closed must keep its files as they are.
+                    self.check_recorded_end(scan.end, |cause| {
+                        self.corruption_at(&file, scan.position, scan.end, cause)
+                    })?;
                     let tail_start = (scan.position, scan.end);
                     let mut segment =
                         self.build_segment(base, scan.end, scan.position, file, scan.index, false)?;

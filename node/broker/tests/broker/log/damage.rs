@@ -137,3 +137,35 @@ fn a_read_that_a_truncation_overtakes_does_not_make_later_batches_look_corrupt()
     append(&mut log, 1, &[2, 3, 4]).unwrap();
     verified_read(&log, 0).unwrap();
 }
+
+#[test]
+fn a_log_that_is_shorter_than_its_recorded_end_keeps_its_torn_batch() {
+    let mut fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
+    append(&mut log, 0, &[1, 2]).unwrap();
+    fixture.crash(log);
+    let path = fixture.file("00000000000000000000.log");
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes.truncate(bytes.len() - 5);
+    std::fs::write(&path, &bytes).unwrap();
+    assert!(matches!(fixture.try_open(), Err(LogError::Corrupt(_))));
+    assert_eq!(std::fs::read(&path).unwrap(), bytes);
+}
+
+#[test]
+fn a_reset_that_cannot_be_recorded_leaves_a_log_that_survives_a_kill() {
+    let mut fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
+    fill(&mut log, 6);
+    // A directory in place of the temporary file fails the write, as a full disk would.
+    let obstacle = fixture.dir().path().join("recovery-points.new");
+    std::fs::remove_file(&obstacle).unwrap();
+    std::fs::create_dir(&obstacle).unwrap();
+    log.reset_to(Offset(50), Timestamp(0)).unwrap_err();
+    std::fs::remove_dir(&obstacle).unwrap();
+    drop(log);
+
+    let (reopened, _) = fixture.open();
+    fixture.crash(reopened);
+    assert_eq!(fixture.open().0.end(), Offset(0));
+}
