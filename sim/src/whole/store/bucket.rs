@@ -92,7 +92,9 @@ impl SimBucket {
         let mut image = backup.image;
         for (partition, offsets) in uploads {
             let saved = image.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
-            let pointer = ManifestPointer { end: saved.end.max(offsets.end), ..saved };
+            // Records may have been deleted before the partition's first upload.
+            let start = if saved.start == saved.end { offsets.start.max(saved.start) } else { saved.start };
+            let pointer = ManifestPointer { start, end: saved.end.max(offsets.end), ..saved };
             image.replay(&Record::Pointer { partition, pointer });
         }
         image

@@ -10,7 +10,7 @@ use crate::whole::store::partition_key;
 use highwater_broker::controller::rescue_command::RescueMode;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use highwater_core::ids::{BrokerId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, PartitionState};
+use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Record, RetentionFloor};
 use highwater_core::sorted::SortedSet;
 
 const GROUP: &str = "group-ledger";
@@ -35,6 +35,18 @@ pub(super) fn partitions(
         let id = |partition| TopicPartition { topic_id: topic.id, partition };
         topic.partitions.iter().map(move |(index, state)| (&*topic.name, id(*index), state))
     })
+}
+
+/// Returns the operators' records of `image`, with each topic's retention raised to that of the `lost` quorum. A node
+/// that returns with the lost metadata raises it in the same way.
+fn with_lost_retention(image: &MetadataImage, lost: &MetadataImage) -> Vec<Record> {
+    let raised = RetentionFloor::between(lost, image).into_iter().flat_map(|floor| {
+        let resource = ConfigResource::Topic(floor.topic);
+        let record =
+            move |(name, value)| Record::Config { resource: resource.clone(), name, value: Some(value) };
+        floor.settings.into_iter().map(record)
+    });
+    operator_records(&image.replayed(&Vec::from_iter(raised)), |_| true)
 }
 
 impl SimCluster {
@@ -282,8 +294,9 @@ impl RecoveryRun<'_> {
             has_same_topics,
             format_args!("the topics differ from the recovered ones: {difference:?}"),
         )?;
-        let settings = operator_records(&image, |_| true);
-        let is_same = settings == operator_records(recovered, |_| true);
+        let settings = with_lost_retention(&image, &recovery.lost.image);
+        let is_same = settings == with_lost_retention(recovered, &recovery.lost.image)
+            && RetentionFloor::between(recovered, &image).is_empty();
         self.check(
             "O90",
             is_same,
