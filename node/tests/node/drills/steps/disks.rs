@@ -140,6 +140,10 @@ pub(super) fn flip(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     let node = drill.pick_node(rng);
     let (dir_prefix, file_suffix) = rng.pick(&FILES);
     let was_healthy = drill.is_healthy;
+    if was_healthy {
+        // A node keeps only one damaged copy of a log, which its operator removes once the replica is in sync again.
+        drill.run_setup(&format!("rm -rf d{node}/[0-9]*-damaged"));
+    }
     drill.stop(node, rng.one_in(2))?;
     let files = files_of(drill, node, dir_prefix, file_suffix);
     if !files.is_empty() {
