@@ -82,6 +82,17 @@ impl LostCluster {
         log: &[ValidBatch],
         saved: Range<usize>,
     ) -> Vec<ManifestEntry> {
+        self.save_compacted(partition, log, saved, &[])
+    }
+
+    /// Like [`Self::save_range`], for a log from which compaction has `removed` the batches at those indexes.
+    fn save_compacted(
+        &mut self,
+        partition: TopicPartition,
+        log: &[ValidBatch],
+        saved: Range<usize>,
+        removed: &[usize],
+    ) -> Vec<ManifestEntry> {
         let mut producers = Producers::new();
         let mut stamped = Vec::new();
         let mut next = Offset::ZERO;
@@ -108,7 +119,7 @@ impl LostCluster {
             }
         };
         let put = |name: ObjectName, parts| run_ready(self.store.put(&name.to_string(), parts)).unwrap();
-        for bytes in &stamped[saved] {
+        for bytes in saved.filter(|index| !removed.contains(index)).map(|index| &stamped[index]) {
             let start = manifest.producer_snapshot.end;
             let observe = |header: &_, batch: &_| {
                 assert!(manifest.producer_snapshot.observe(header, BatchContent::from_batch(header, batch)));

@@ -273,15 +273,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         at: Timestamp,
     ) -> Result<PointInTime, RestoreError> {
         let generations = history.generations_from(branch.id, selected.backup.name);
+        let is_latest = self.params.at.is_none();
         for name in history.successors(branch.id, selected.backup.name) {
             let reading = history::load_backup(&*self.source.store, name);
             match self.request(self.source, "reading the next backup", reading).await? {
-                Ok(next) => return Ok(PointInTime { at, generations, next: Some(next.image) }),
+                Ok(next) => return Ok(PointInTime { at, generations, next: Some(next.image), is_latest }),
                 Err(reason) if !selected.unreadable.contains(&reason) => selected.unreadable.push(reason),
                 Err(_) => {}
             }
         }
-        Ok(PointInTime { at, generations, next: None })
+        Ok(PointInTime { at, generations, next: None, is_latest })
     }
 
     /// Returns the topics of `branch` that `name` may refer to. With a time, these are the topics that had the name

@@ -135,12 +135,35 @@ impl<'a> LogExtension<'a> {
             log.skip(gap);
         }
         log.check_end_of_store().await?;
+        if point.is_latest && log.cut.was_compacted && log.cut.reason == CutReason::EndOfStore {
+            Box::pin(log.adopt_compacted_log(newest)).await?;
+        }
         Box::pin(log.inspect_later_chunks(newest)).await?;
         if is_rebuilt && !log.covers_backup() {
             // The plan reports the damage of the backup's own manifest.
             log.chunks.clear();
         }
         Ok(log)
+    }
+
+    /// Replaces the entire log with that of the manifest `newest`, if it is readable and has the same end.
+    ///
+    /// Compaction may have removed a tombstone together with the values before it. The backup's chunks still have those
+    /// values, so they would bring the deleted key back.
+    async fn adopt_compacted_log(&mut self, newest: ObjectId) -> Result<(), StoreError> {
+        let known_damage = self.reader.damage.len();
+        let manifest = self.reader.unreferenced_manifest(newest, self.start).await?;
+        if let Some(manifest) = manifest.filter(|it| it.producer_snapshot.end == self.snapshot.end) {
+            let entries = self.reader.flatten(&manifest.entries, self.start).await?;
+            if entries.iter().all(ManifestEntry::is_chunk) {
+                self.chunks = entries.into_iter().map(ChunkExcerpt::entire).collect();
+                self.snapshot = manifest.producer_snapshot;
+                self.cut.was_compacted = false;
+            }
+        }
+        // The log that stays does not need the unreadable objects.
+        self.reader.damage.truncate(known_damage);
+        Ok(())
     }
 
     /// Changes the reason for the cut if the log ends because objects are unreadable. A listing cannot show that a

@@ -42,6 +42,8 @@ pub struct PointInTime {
     pub generations: SortedSet<u32>,
     /// The metadata of that cluster's next backup, which define the topics and partitions that were created in between.
     pub next: Option<MetadataImage>,
+    /// Whether the operator has requested the latest state, so that `at` is only the time of the last uploaded record.
+    pub is_latest: bool,
 }
 
 /// The reason why an extended log ends where it does.

@@ -88,6 +88,10 @@ fn model(log: &[Write], saved: usize, at: i64) -> Vec<i64> {
     visible
 }
 
+fn point_at(at: i64, next: Option<MetadataImage>) -> PointInTime {
+    PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next, is_latest: false }
+}
+
 impl LostCluster {
     /// Plans a restore to `at` of a topic with one partition for each log. The backup has `saved` writes of each.
     fn plan_at(
@@ -111,7 +115,7 @@ impl LostCluster {
                 self.save(partition, &batches, uploaded);
             }
         }
-        let point = PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next: None };
+        let point = point_at(at, None);
         self.plan_copy(state, &point, options)
     }
 
@@ -129,11 +133,7 @@ impl LostCluster {
         let state = RestoreState { image: self.image.clone(), ..RestoreState::default() };
         self.save_range(partition, &batches, deleted.end..log.len());
         let next = Some(self.image.clone());
-        self.plan_copy(
-            state,
-            &PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next },
-            options,
-        )
+        self.plan_copy(state, &point_at(at, next), options)
     }
 
     fn plan_copy(
@@ -292,8 +292,7 @@ fn a_recreated_topic_replaces_its_namesake_unless_that_has_a_later_record() {
         let new = lost.topic("orders", 1, &[])[0];
         lost.save(new, &log(20), 1);
 
-        let point =
-            PointInTime { at: Timestamp(30), generations: [0].into_iter().collect(), next: Some(lost.image) };
+        let point = point_at(30, Some(lost.image));
         run_ready(state.advance(
             &lost.store,
             &point,
@@ -339,5 +338,21 @@ fn a_copy_loses_records_only_to_a_retention_that_the_operator_has_chosen() {
         let settings = &plan.restoration.topics[0].settings;
         assert_eq!(settings["retention.bytes"], expected);
         assert!(!settings.contains_key("retention.ms"));
+    }
+}
+
+#[test]
+fn only_a_restore_to_a_chosen_time_keeps_the_values_that_compaction_has_removed_since_the_backup() {
+    for (is_latest, expected) in [(true, vec![1, 3]), (false, vec![0, 1, 3])] {
+        let mut lost = LostCluster::default();
+        let partition = lost.topic("orders", 1, &[("cleanup.policy", "compact")])[0];
+        let log = plain_batches(4);
+        lost.save(partition, &log, 2);
+        let state = RestoreState { image: lost.image.clone(), ..RestoreState::default() };
+        // Offset 2 stands for the tombstone of the value at offset 0.
+        lost.save_compacted(partition, &log, 0..4, &[0, 2]);
+
+        let plan = lost.plan_copy(state, &PointInTime { is_latest, ..point_at(WRITE_TIME.0, None) }, OPTIONS);
+        assert_eq!(lost.read_committed(&plan, 0).0, expected);
     }
 }
