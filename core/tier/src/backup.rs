@@ -5,16 +5,17 @@
 //! the object store and for mirror sources.
 
 use crate::history::partitions_of;
-use crate::restore::LEADER_EPOCH_LEAP;
+use crate::restore::{LEADER_EPOCH_LEAP, revoked_credentials};
 use crate::sealed::{self, EnvelopeTag, FormatError};
 use crate::store::{Store, StoreError, list_parsed};
 use bytes::Bytes;
 use highwater_core::config::BROKER;
 use highwater_core::ids::Offset;
+use highwater_core::metadata::restoration::DefaultAccess;
 use highwater_core::metadata::{
     ConfigResource, FORMAT_FEATURE, FORMAT_NEWEST, MetadataImage, Mirror, MirrorRecord, Record,
 };
-use highwater_core::security::Secret;
+use highwater_core::security::{Acl, Permission, Secret};
 use highwater_core::time::{Instant, Now, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -249,6 +250,18 @@ pub fn has_new_restored_or_internal_topic(saved: &MetadataImage, current: &Metad
         topic.is_internal()
             || topic.partitions.iter().any(|(_, state)| state.leader_epoch.0 >= LEADER_EPOCH_LEAP)
     })
+}
+
+/// Whether a principal may have lost access since the `saved` metadata. The next backup then ignores the backup
+/// interval, because a restore after a crash includes later uploads, and would protect them with the earlier rules.
+pub fn has_restricted_access(saved: &MetadataImage, current: &MetadataImage) -> bool {
+    let [old, new] = [saved, current].map(|image| &image.security().acls);
+    // If access is allowed by default, a resource's first grant locks everybody else out.
+    let may_restrict =
+        |acl: &Acl| acl.permission == Permission::Deny || current.default_access() == DefaultAccess::Allowed;
+    old.iter().any(|acl| acl.permission == Permission::Allow && !new.contains(acl))
+        || new.iter().any(|acl| may_restrict(acl) && !old.contains(acl))
+        || !revoked_credentials(saved, current).is_empty()
 }
 
 /// Whether a trim or retention has raised the start of a user topic's uploaded log since the `saved` metadata. Only a

@@ -233,7 +233,7 @@ fn protective_grants(saved: &MetadataImage, later: &MetadataImage, topic: Option
 }
 
 /// Returns the keys of the SCRAM credentials of `saved` that `later` has removed or replaced.
-pub(super) fn revoked_credentials(saved: &MetadataImage, later: &MetadataImage) -> Vec<(Hash, String)> {
+pub(crate) fn revoked_credentials(saved: &MetadataImage, later: &MetadataImage) -> Vec<(Hash, String)> {
     let current = &later.security().credentials;
     let revoked = saved
         .security()

@@ -39,6 +39,7 @@ mod schemas;
 mod tests;
 mod torn;
 
+pub(crate) use access::revoked_credentials;
 pub use access::{AclChanges, RemovedDenials};
 pub use copy::CopyParams;
 pub use expired_records::ExpiredRecords;

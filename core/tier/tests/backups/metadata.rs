@@ -6,6 +6,7 @@ use highwater_core::metadata::{
     BrokerRegistration, BrokerState, ConfigResource, FORMAT_FEATURE, FORMAT_NEWEST, Record,
 };
 use highwater_core::random::SplitMix64;
+use highwater_core::security::{Acl, Operation, PatternType, Permission, ResourceType, SecurityRecord};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_tier::backup::{self, BackupError, BackupName, BackupSchedule};
 use highwater_tier::sealed;
@@ -144,4 +145,27 @@ fn a_backup_is_due_each_interval_in_which_the_metadata_changed() {
     assert!(schedule.may_save_deletion(time_at(1).mono, MINUTE));
     schedule.record_deletion_saved(time_at(1).mono);
     assert_eq!([60, 61].map(|at| schedule.may_save_deletion(time_at(at).mono, MINUTE)), [false, true]);
+}
+
+#[test]
+fn a_removed_grant_and_a_new_denial_restrict_access() {
+    let without_acls = populated_cluster().image;
+    let with_acl = |permission| {
+        let acl = Acl {
+            resource_type: ResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: "orders".to_owned(),
+            principal: "User:ann".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission,
+        };
+        without_acls.replayed(&[Record::Security(SecurityRecord::Acl(acl, true))])
+    };
+    let [granted, denied] = [Permission::Allow, Permission::Deny].map(with_acl);
+    assert!(backup::has_restricted_access(&granted, &without_acls));
+    assert!(backup::has_restricted_access(&without_acls, &denied));
+    assert!(!backup::has_restricted_access(&without_acls, &granted));
+    assert!(!backup::has_restricted_access(&denied, &without_acls));
+    assert!(!backup::has_restricted_access(&denied, &denied));
 }

@@ -115,6 +115,7 @@ impl BackupWriter<'_> {
         let skips_interval = is_urgent
             || saves_deletion
             || backup::has_added_partitions(&self.state.saved, &image)
+            || backup::has_restricted_access(&self.state.saved, &image)
             || backup::has_new_restored_or_internal_topic(&self.state.saved, &image);
         let interval = if skips_interval { Duration::ZERO } else { config.tiering.backup_interval };
         if !self.state.schedule.is_due(now, interval, generation, &image) {

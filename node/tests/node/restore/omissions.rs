@@ -2,6 +2,7 @@
 
 use super::{Fixture, address, numbers};
 use crate::broker::harness::Broker;
+use highwater_tier::backup::{BACKUPS_PREFIX, BackupName};
 use std::path::PathBuf;
 
 impl Fixture {
@@ -26,6 +27,24 @@ impl Fixture {
 
     pub(super) fn objects_named(&self, part: &str) -> Vec<PathBuf> {
         self.objects().into_iter().filter(|path| path.to_string_lossy().contains(part)).collect()
+    }
+
+    /// Runs `commands`, and returns the flag `--at` for a time after them at which no backup has their changes yet. The
+    /// controller backs up some changes within a second, so this removes any backup that it has written meanwhile.
+    pub(super) fn at_before_next_backup(&self, bootstrap: &str, commands: &[&str]) -> String {
+        let start = jiff::Timestamp::now().as_millisecond();
+        self.run_all(bootstrap, commands);
+        let end = jiff::Timestamp::now().as_millisecond();
+        self.run_ok(bootstrap, "backup now");
+        for path in self.objects_named(BACKUPS_PREFIX) {
+            let name = BackupName::parse(&format!("{BACKUPS_PREFIX}{}", path.file_name().unwrap().display()));
+            if name.is_some_and(|name| start < name.time.0 && name.time.0 <= end) {
+                std::fs::remove_file(path).unwrap();
+            }
+        }
+        // This replaces the newest backup if it was removed.
+        self.run_ok(bootstrap, "backup now");
+        format!("--at @{end}")
     }
 }
 
@@ -133,19 +152,18 @@ fn a_restore_to_a_time_has_the_denials_of_the_next_backup() {
     let bootstrap = address(&old);
     fixture.run_ok(&bootstrap, "acl allow -u bob -o read -t orders");
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
-    fixture.run_all(&bootstrap, &["acl remove -t orders", "acl deny -u eve -o read -t orders", PRODUCE]);
-    let timestamp = jiff::Timestamp::now().as_millisecond();
+    let changes = ["acl remove -t orders", "acl deny -u eve -o read -t orders", PRODUCE];
+    let at = fixture.at_before_next_backup(&bootstrap, &changes);
     fixture.run_all(
         &bootstrap,
-        &["backup now", "schema register later order.avsc", "topic delete orders", "acl remove -t orders"],
+        &["schema register later order.avsc", "topic delete orders", "acl remove -t orders"],
     );
-    fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as copy --at @{timestamp}"));
+    fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as copy {at}"));
     assert_line(&fixture.run_ok(&bootstrap, "acl list"), &["User:eve", "copy"]);
     old.kill();
 
     let new = fixture.idle_broker("new");
-    let report = fixture
-        .run_ok(&address(&new), &format!("restore URL --force --allow-weaker-settings --at @{timestamp}"));
+    let report = fixture.run_ok(&address(&new), &format!("restore URL --force --allow-weaker-settings {at}"));
     assert_line(&report, &["denials of the next backup", "User:eve"]);
     assert_line(&report, &["no longer has these grants", "User:bob"]);
     assert!(!report.contains("factor is lowered"), "{report}");

@@ -20,8 +20,8 @@ fn a_restored_topic_exists_from_the_time_of_its_restore() {
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     fixture.run_ok(&bootstrap, "topic delete orders");
     let before = at_now();
-    fixture.run_all(&bootstrap, &[COPY, "restore URL --topic orders --download", PRODUCE]);
-    let after = at_now();
+    let after =
+        fixture.at_before_next_backup(&bootstrap, &[COPY, "restore URL --topic orders --download", PRODUCE]);
     fixture.run_all(&bootstrap, &[PRODUCE, "backup now"]);
 
     fixture.assert_fails(
@@ -110,9 +110,9 @@ fn revoked_passwords_are_omitted_or_named() {
         fixture.run_ok(&bootstrap, &format!("user add {user}"));
     }
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
-    fixture.run_all(&bootstrap, &["user remove ada", "user add ada", "user remove bob"]);
-    let at = at_now();
-    fixture.run_all(&bootstrap, &["backup now", "user remove eve"]);
+    let at =
+        fixture.at_before_next_backup(&bootstrap, &["user remove ada", "user add ada", "user remove bob"]);
+    fixture.run_ok(&bootstrap, "user remove eve");
     fixture.run_all(&bootstrap, &["user add admin --replace", "user add zoe --replace", "backup now"]);
     old.kill();
 
