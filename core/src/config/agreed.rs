@@ -81,6 +81,11 @@ pub(crate) const AGREED_SETTINGS: &[AgreedSetting] = &[
         safety_rule: SafetyRule::PreferBoolean(true),
         ..AgreedSetting::broker_only("highwater.tiering.backup")
     },
+    // The next active controller collects the store's garbage.
+    AgreedSetting {
+        is_used_by_controller: true,
+        ..AgreedSetting::broker_only("highwater.tiering.delete.delay.ms")
+    },
     // A broker leads its partitions under a lease that lasts a fraction of its own session timeout. The lease
     // must expire before the controller fences the broker.
     AgreedSetting { is_used_by_controller: true, ..AgreedSetting::broker_only("broker.session.timeout.ms") },

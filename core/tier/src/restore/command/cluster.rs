@@ -19,8 +19,9 @@ use super::{
 use crate::history::{self, RestoreReceipt};
 use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
 use crate::restore::RestorePlan;
-use highwater_core::metadata::restoration::RestorePayload;
-use highwater_core::metadata::{ConfigResource, Record};
+use highwater_core::config::BROKER;
+use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
+use highwater_core::metadata::{ConfigResource, MetadataImage, Record};
 use highwater_core::security::{Acl, PatternType, ResourceType};
 use std::time::Duration;
 
@@ -28,6 +29,25 @@ use std::time::Duration;
 const NODES_WAIT_MAX: Duration = Duration::from_secs(10);
 
 const DELETE_DELAY: &str = "highwater.tiering.delete.delay.ms";
+
+fn is_delete_delay(record: &Record) -> bool {
+    matches!(record, Record::Config { resource: ConfigResource::BrokerDefault, name, .. } if name == DELETE_DELAY)
+}
+
+/// Adds to `records` a longer delete delay that the `saved` cluster had in its settings files, if the `target` has the
+/// default. The target would otherwise delete backups on which the operator still counts.
+fn keep_static_delete_delay(saved: &MetadataImage, target: &RestoreTargetSummary, records: &mut Vec<Record>) {
+    let default_ms = BROKER.definition(DELETE_DELAY).and_then(|it| it.default?.parse().ok());
+    let saved_ms: Option<u64> = saved.known_defaults().get(DELETE_DELAY).and_then(|text| text.parse().ok());
+    let is_unset = default_ms == Some(target.delete_delay_ms) && !records.iter().any(is_delete_delay);
+    if is_unset && saved_ms > default_ms {
+        records.push(Record::Config {
+            resource: ConfigResource::BrokerDefault,
+            name: DELETE_DELAY.to_owned(),
+            value: saved_ms.map(|ms| ms.to_string()),
+        });
+    }
+}
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
     /// Restores a backup into the empty cluster `target`, whose store is `home`.
@@ -69,6 +89,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             !selection.is_newest || selection.omits_uploads || !selection.other_branches.is_empty();
         if leaves_other_branches && !self.params.is_read_only {
             self.keep_delete_delay(home, &mut plan.restoration.records).await?;
+        }
+        if !self.params.is_read_only {
+            keep_static_delete_delay(
+                &selection.selected.backup.image,
+                &summary,
+                &mut plan.restoration.records,
+            );
         }
         plan.acl_changes.omit_existing_users(&target.user_names().await);
         let weaknesses = Vec::from_iter(self.find_revoked_access(&selection, &plan));
@@ -131,13 +158,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<(), RestoreError> {
         let names = self.list_backups(home).await?;
         let reading = history::newest_backup(&*home.store, &names);
-        let is_delay = |record: &Record| match record {
-            Record::Config { resource: ConfigResource::BrokerDefault, name, .. } => name == DELETE_DELAY,
-            _ => false,
-        };
         if let Some(newest) = self.request(home, "reading the newest backup", reading).await? {
-            records.retain(|record| !is_delay(record));
-            records.extend(newest.backup.image.snapshot().into_iter().filter(is_delay));
+            records.retain(|record| !is_delete_delay(record));
+            records.extend(newest.backup.image.snapshot().into_iter().filter(is_delete_delay));
         }
         Ok(())
     }
