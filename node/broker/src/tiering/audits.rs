@@ -117,6 +117,22 @@ impl StoreAuditor {
         Some(())
     }
 
+    /// Audits the partitions with lost objects again, because an operator may have put those objects back. If the store
+    /// fails, the findings stay.
+    pub(super) async fn recheck_lost_objects(&self, maintenance: &StoreMaintenance) {
+        let pointers = Vec::from_iter(self.findings().broken().map(|audit| (audit.partition, audit.pointer)));
+        let Some(store) = maintenance.bucket.store() else { return };
+        let Ok(audits) = garbage::audit(&*store, &pointers).await else { return };
+        let findings = &mut self.findings.lock().0;
+        for audit in audits.into_iter().filter(|audit| audit.lost.is_empty()) {
+            if let Some(known) =
+                findings.get_mut(&audit.partition).filter(|known| known.pointer == audit.pointer)
+            {
+                *known = audit;
+            }
+        }
+    }
+
     pub(super) fn findings(&self) -> AuditResults {
         self.findings.lock().clone()
     }

@@ -45,6 +45,9 @@ impl BackupRequests {
                 let guard = self.status_lock.lock().await;
                 let (mut status, pointers) = status(&self.maintenance, &image).await?;
                 drop(guard);
+                if command == BackupControlRequest::AuditedStatus && status.fault.is_none() {
+                    self.auditor.recheck_lost_objects(&self.maintenance).await;
+                }
                 let findings = self.auditor.findings();
                 let damaged_backups =
                     std::mem::replace(&mut status.missing, findings.missing_objects(&image));

@@ -15,7 +15,8 @@ use highwater_tier::control::{
 };
 use serde::Serialize;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The longest that each step of the search delays a deletion.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +54,7 @@ impl Cause {
             Self::OtherOwner => "another cluster owns the object store; see `highwater backup reclaim`",
             Self::UploadIncomplete => "the last upload did not finish in time",
             Self::ObjectsLost => {
-                "the object store has lost objects of the partition that could not be uploaded again"
+                "the object store has lost objects of the partition, and they are not replaced"
             }
             Self::Unauthorized => "you lack the permission on the cluster to check the last upload",
         }
@@ -94,6 +95,13 @@ impl LogOffsets {
         status.topics.iter().any(|topic| topic.name == self.partition.topic && topic.is_upload_enabled)
     }
 
+    /// Returns the entire log if one of the `missing` objects belongs to it.
+    fn lost_with(&self, missing: &[MissingObject]) -> Option<UnsavedRange> {
+        let name = self.partition.to_string();
+        let has_lost_object = missing.iter().any(|object| object.partition == name);
+        has_lost_object.then(|| self.unsaved_from(self.start, Cause::ObjectsLost))?
+    }
+
     /// Returns the range that an upload cannot save.
     fn predict(&self, status: &Result<BackupOverview, Cause>) -> Option<UnsavedRange> {
         match status {
@@ -123,7 +131,11 @@ pub async fn find(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
         return Vec::new();
     };
     let status = query_status(cluster).await;
-    logs.iter().filter_map(|log| log.predict(&status)).collect()
+    let missing = match send(cluster, &BackupControlRequest::AuditedStatus).await {
+        Ok(BackupControlReply::Status(audited)) => audited.missing,
+        _ => Vec::new(),
+    };
+    logs.iter().filter_map(|log| log.lost_with(&missing).or_else(|| log.predict(&status))).collect()
 }
 
 /// Like [`find`], but first backs up the pending records, and so also finds the failures that only an upload reveals.
@@ -151,15 +163,43 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<Unsav
         missing = unrepaired;
     }
     Vec::from_iter(logs.iter().filter_map(|log| {
-        let name = log.partition.to_string();
-        if missing.iter().any(|object| object.partition == name) {
-            return log.unsaved_from(log.start, Cause::ObjectsLost);
+        if let Some(lost) = log.lost_with(&missing) {
+            return Some(lost);
         }
         match status.as_ref().ok().and_then(|status| log.pending_from(status)) {
             Some(offset) => log.unsaved_from(offset, failure.unwrap_or(Cause::UploadIncomplete)),
             None => log.predict(&status),
         }
     }))
+}
+
+/// Returns a warning about those backed-up `topics` whose unsaved ranges are unknown, because a leader does not respond.
+pub async fn describe_unchecked(cluster: &Client, topics: &[String]) -> Option<String> {
+    let Ok(BackupControlReply::Status(status)) = send(cluster, &BackupControlRequest::Status).await else {
+        return None;
+    };
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+    let mut queries = JoinSet::new();
+    for topic in
+        status.topics.into_iter().filter(|topic| topic.is_upload_enabled && topics.contains(&topic.name))
+    {
+        let cluster = cluster.clone();
+        queries.spawn(async move {
+            let indexes = (0..).take(topic.backup_ends.len());
+            let partitions = Vec::from_iter(indexes.map(|index| PartitionName::new(&topic.name, index)));
+            let ends = timeout_at(deadline, offsets::list(&cluster, &partitions, LATEST)).await;
+            let is_checked = matches!(ends, Ok(Ok(ends)) if ends.len() == partitions.len());
+            (!is_checked).then_some(topic.name)
+        });
+    }
+    let mut unchecked = Vec::from_iter(queries.join_all().await.into_iter().flatten());
+    unchecked.sort();
+    (!unchecked.is_empty()).then(|| {
+        format!(
+            "the backup of {} was not checked, because a leader does not respond: a restore may lack the latest records",
+            format_name_list(&unchecked)
+        )
+    })
 }
 
 /// Returns the end of the uploads of each partition of `topics`. The result is empty if the cluster has no store.

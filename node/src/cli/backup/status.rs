@@ -314,7 +314,7 @@ impl Report {
         }
     }
 
-    /// Fails if the backup is unhealthy or exceeds a limit in `args`. An unknown value exceeds every limit.
+    /// Fails if the backup is unhealthy, cannot be compared with a log, or exceeds a limit in `args`.
     fn check(&self, args: &StatusArgs) -> Result<(), CliError> {
         self.check_store()?;
         let fail = |reason: String| {
@@ -332,10 +332,18 @@ impl Report {
             )));
         }
         self.check_all_are_uploaded()?;
-        let lost: Option<u64> = self.topics.iter().map(|row| row.unsaved_records).sum();
-        if let Some(limit) = args.max_records.filter(|limit| lost.is_none_or(|lost| lost > *limit)) {
-            let lost =
-                lost.map_or("an unknown number of records".to_owned(), |n| count(n, "record", "records"));
+        let unknown = self.topics.iter().filter(|row| row.unsaved_records.is_none());
+        let unknown = Vec::from_iter(unknown.map(|row| row.topic.clone()));
+        if !unknown.is_empty() {
+            return Err(CliError::new(format!(
+                "a restore would lose an unknown number of records, because a partition has no leader that responds: {}\n  \
+                 `highwater topic describe TOPIC` shows the leaders",
+                format_name_list(&unknown)
+            )));
+        }
+        let lost: u64 = self.topics.iter().filter_map(|row| row.unsaved_records).sum();
+        if let Some(limit) = args.max_records.filter(|limit| lost > *limit) {
+            let lost = count(lost, "record", "records");
             return fail(format!("a restore would lose {lost}, and --max-records is {limit}"));
         }
         let late = args.max_age.map(|limit| self.older_than(limit)).unwrap_or_default();

@@ -1,6 +1,7 @@
 //! Reports the records, subjects and ACLs that an operator may expect of a restore, and how to get them.
 
 use super::report::Outcome;
+use crate::cli::backup;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::REMOTE_STORAGE;
 use highwater_core::coordinator::schemas::HELPER_SUBJECT_PREFIX;
@@ -274,6 +275,12 @@ pub(super) async fn lacks_requested_records(
     plan: &RestorePlan,
 ) -> bool {
     let Some(original) = &plan.restoration.protection.topic else { return false };
+    // If the user may see the original's status, only an unavailable leader can have prevented the comparison.
+    if plan.is_original_end_unknown
+        && backup::status(client, std::slice::from_ref(&original.name)).await.is_ok()
+    {
+        return true;
+    }
     let Some(point) = &selection.point else { return !plan.uncopied.is_empty() };
     for range in &plan.uncopied {
         let index = i32::try_from(range.index).expect("a partition index fits an i32");
@@ -307,9 +314,9 @@ pub(super) fn note_on_ends(
     }
     if plan.is_original_end_unknown && !plan.may_lack_latest_records {
         return Some(format!(
-            "The copy was not compared with the original, because this user may not describe {name}, or a leader did \
-             not respond. An open transaction or paused uploads would leave records out; \
-             `highwater topic describe {name}` shows the original's end offsets."
+            "Warning: the copy was not compared with the original, because this user may not describe {name}, or a \
+             leader did not respond. An offline partition, an open transaction or paused uploads would leave records \
+             out; `highwater topic describe {name}` shows the original's leaders and end offsets."
         ));
     }
     // The notes on cuts already explain those ends.

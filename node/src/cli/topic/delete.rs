@@ -51,12 +51,20 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             losses.check()?;
             losses.check_consumers(&cluster).await?;
         }
+        let search = async {
+            if mode.is_dry_run() {
+                unsaved::find(&cluster, &args.topics).await
+            } else {
+                unsaved::find_after_upload(&cluster, &args.topics).await
+            }
+        };
+        let (not_backed_up, unchecked) =
+            tokio::join!(search, unsaved::describe_unchecked(&cluster, &args.topics));
+        unchecked.into_iter().for_each(note);
         if mode.is_dry_run() {
-            let not_backed_up = unsaved::find(&cluster, &args.topics).await;
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
             return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up, losses));
         }
-        let not_backed_up = unsaved::find_after_upload(&cluster, &args.topics).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
         Ok((outcome, failures, not_backed_up, losses))
     })?;
@@ -73,7 +81,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     }
     losses.warnings(&outcome.deleted).into_iter().for_each(note);
     if let Some(loss) = unsaved::describe(&report.not_backed_up) {
-        let after_deletion = "their producers must send them again; `highwater backup now TOPIC` before a deletion avoids this";
+        let after_deletion = "their producers must send them again; `highwater backup now TOPIC` before a deletion saves them, or names the obstacle";
         note(format!("{loss}\n  {}", mode.wording(after_deletion, unsaved::REMEDY)));
     }
     CliError::combine(failures)

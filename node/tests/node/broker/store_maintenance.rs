@@ -153,3 +153,28 @@ fn backup_commands_report_a_broker_that_cannot_upload() {
     }
     assert_reports_fault(&["backup", "now", "--timeout", "3s"]);
 }
+
+#[test]
+fn a_partition_without_a_leader_does_not_count_as_backed_up() {
+    let root = tempfile::tempdir().unwrap();
+    let one = serve(root.path(), "one")
+        .set("highwater.tiering.backup=true")
+        .set("highwater.tiering.delete.delay.ms=86400000")
+        .start();
+    let controllers = format!("1@{}", one.ready_value("peer").unwrap());
+    let two =
+        serve(root.path(), "two").args(["--node-id", "2", "--initial-controllers", &controllers]).start();
+    run_ok(&one, &["topic", "create", "words", "--partitions", "2", "--replication-factor", "1"]);
+    run_ok(&one, &["backup", "now"]);
+    two.stop_cleanly();
+
+    let status = try_run(&one, &["backup", "status"]).unwrap_err();
+    assert!(status.contains("no leader that responds: words"), "{status}");
+    let url = format!("file://{}", root.path().join("store").display());
+    let copy = try_run(&one, &["restore", &url, "--topic", "words", "--as", "copy"]).unwrap_err();
+    assert!(copy.contains("the copy may be incomplete"), "{copy}");
+    let mut delete = program();
+    delete.args(["topic", "delete", "words", "--dry-run", "--bootstrap", &one.address().to_string()]);
+    let warning = String::from_utf8(delete.output().unwrap().stderr).unwrap();
+    assert!(warning.contains("the backup of words was not checked"), "{warning}");
+}

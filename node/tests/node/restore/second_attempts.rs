@@ -586,3 +586,33 @@ fn a_grant_that_another_branch_added_again_and_revoked_needs_an_order() {
     let second = fixture.idle_broker("second");
     fixture.assert_fails(&address(&second), "restore URL --force --branch 0", "this grant returns");
 }
+
+#[test]
+fn a_lost_object_is_reported_before_a_deletion_and_only_until_it_is_put_back() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_all(&bootstrap, &[COPY, "backup now"]);
+    let chunks = fixture.objects_named(".piece");
+    let contents = Vec::from_iter(chunks.iter().map(|path| std::fs::read(path).unwrap()));
+    chunks.iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    fixture.assert_fails(&bootstrap, "backup now copy", "put them back");
+    let (_, _, warning) = fixture.run(&bootstrap, "topic delete copy --dry-run");
+    assert!(warning.contains("may not bring back copy-0 (offsets 0 to 9)"), "{warning}");
+
+    chunks.iter().zip(contents).for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
+    fixture.run_ok(&bootstrap, "backup status copy");
+}
+
+#[test]
+fn a_longer_delete_delay_from_the_old_settings_files_comes_back() {
+    let fixture = Fixture::new();
+    let old = fixture.broker("old").set("highwater.tiering.delete.delay.ms=604800000").start();
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    old.kill();
+    let new = fixture.broker("new").start();
+    fixture.run_ok(&address(&new), "restore URL --force");
+    let summary = fixture.run_ok(&address(&new), "config get highwater.tiering.delete.delay.ms");
+    assert!(summary.contains("604800000"), "{summary}");
+}
