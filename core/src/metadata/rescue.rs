@@ -7,7 +7,7 @@
 //! quorum's own epoch ([`crate::quorum::recovery_epoch`]).
 //!
 //! Initially no partition has a leader. The replicas that were in sync stay eligible, so each partition gets a
-//! leader when such a replica's broker registers. The survivor's own logs are first compared with the others.
+//! leader when such a replica's broker registers. Their logs are first compared with the other replicas.
 
 use super::image::MetadataImage;
 use super::records::{BrokerState, ConfigResource, PartitionState, Record, topic_partition};
@@ -125,23 +125,22 @@ impl SurvivingNode<'_> {
         RescuedMetadata { image, rebuilt_topics }
     }
 
-    /// Returns the record that makes the election compare the survivor's log with the other replicas. Even a clean
-    /// shutdown does not prove the log complete: the lost quorum may have removed it from the ISR unnoticed.
+    /// Returns the record that makes the election compare the eligible logs with the other replicas. Even a clean
+    /// shutdown does not prove a log complete: the lost quorum may have removed it from the ISR, and the survivor may
+    /// have missed that.
     fn mark_unverified(
         &self,
         image: &MetadataImage,
         partition: TopicPartition,
         state: &PartitionState,
     ) -> Option<Record> {
-        let may_be_outdated =
-            !self.lost_voters.is_empty() && state.replicas.len() > 1 && state.elr.contains(&self.id);
-        (may_be_outdated && image.supports_redundancy() && !image.is_unverified(partition, self.id)).then(
-            || {
-                let mut evidence = image.election_evidence(partition);
-                evidence.unverified.push(self.id);
-                Record::ElectionEvidence { partition, evidence }
-            },
-        )
+        let may_be_outdated = !self.lost_voters.is_empty() && state.replicas.len() > 1;
+        let unmarked = Vec::from_iter(state.elr.iter().filter(|id| !image.is_unverified(partition, **id)));
+        (may_be_outdated && image.supports_redundancy() && !unmarked.is_empty()).then(|| {
+            let mut evidence = image.election_evidence(partition);
+            evidence.unverified.extend(unmarked);
+            Record::ElectionEvidence { partition, evidence }
+        })
     }
 
     /// Returns `state` with no leader, an empty ISR, and epochs beyond any that the lost quorum may have
@@ -271,11 +270,14 @@ mod tests {
     }
 
     #[test]
-    fn the_survivors_log_is_compared_if_the_metadata_level_allows_it() {
+    fn every_eligible_log_is_compared_if_the_metadata_level_allows_it() {
         let is_compared = |image: &MetadataImage| {
-            rescue(image, &[]).image.is_unverified(topic_partition(ORDERS, 0), BrokerId(1))
+            let rescued = rescue(image, &[]).image;
+            [(0, 1), (0, 4), (1, 4), (2, 3)]
+                .into_iter()
+                .all(|(index, id)| rescued.is_unverified(topic_partition(ORDERS, index), BrokerId(id)))
         };
-        let image = image_with_isrs(&[&[1, 2, 3]]);
+        let image = image_with_isrs(&[&[1, 2, 4], &[2, 4], &[2, 3]]);
         assert!(!is_compared(&image));
         assert!(is_compared(
             &image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY }])

@@ -265,8 +265,8 @@ impl Recovery {
 fn election_wait_advice(node: i32) -> String {
     format!(
         "Other nodes keep their newer records only if they join within highwater.election.wait.ms (10 seconds by \
-         default) of the start of node {node}. If any will return with its disk, start node {node} with `--set \
-         highwater.election.wait.ms=3600000`: its partitions then stay offline until all their replicas are back, for \
+         default) of the start of node {node}. If any will return with its disk, start node {node} and every other node with `--set \
+         highwater.election.wait.ms=3600000`: partitions then stay offline until all their replicas are back, for \
          at most an hour. `highwater cluster elect --all --unclean --execute` ends the wait. Below metadata level 8 \
          there is no wait: copy the other nodes' data directories before you start them.\n\n"
     )
@@ -276,7 +276,7 @@ fn human(recovery: &Recovery) -> String {
     let Recovery { node, data_dir, topics, metadata_end_offset: end, .. } = recovery;
     if !recovery.needed {
         return format!(
-            "node {node} is the only voter, and its metadata are whole: there is nothing to recover. Start it. If its disk was \
+            "node {node} is the only voter, and its metadata are intact: there is nothing to recover. Start it. If its disk was \
              wiped or rolled back, run this command on a stopped broker instead.\n"
         );
     }
