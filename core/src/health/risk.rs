@@ -83,7 +83,7 @@ impl Cause {
                     .to_owned()
             }
             Self::ElectionWaiting => "The election is waiting to compare the logs of all replicas \
-                 (highwater.election.wait.ms), or for your order after a rollback. Start any stopped nodes. Otherwise \
+                 (highwater.election.wait.ms), or for a manual election after a rollback. Start any stopped nodes. Otherwise \
                  `highwater cluster elect --all --unclean` shows what ending the wait would lose."
                 .to_owned(),
             Self::TooFewReplicas => "Give each topic more replicas than its min.insync.replicas, with \

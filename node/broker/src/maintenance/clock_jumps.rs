@@ -34,11 +34,16 @@ impl ClockJumpMonitor {
             if let Some(jump) =
                 last.and_then(|last| clock.restore(last, store_interval + TRUSTED_DOWNTIME_MAX))
             {
-                tracing::info!(
-                    ahead_s = seconds(jump),
-                    wait_s,
-                    "the node was stopped for a long time, or its clock has jumped: that time counts for retention only after a wait"
-                );
+                let ahead_s = seconds(jump);
+                if jump.ahead_ms < 0 {
+                    tracing::warn!(ahead_s, "the wall clock shows an earlier time than before the restart");
+                } else {
+                    tracing::info!(
+                        ahead_s,
+                        wait_s,
+                        "the node was stopped for a long time, or its clock has jumped: that time counts for retention only after a wait"
+                    );
+                }
             }
             store_time(context);
         }

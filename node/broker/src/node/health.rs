@@ -91,7 +91,8 @@ impl Node {
         let count = self.image().count_absent_copies(self.id());
         (count > 0).then(|| {
             let problem = format!(
-                "it has started on another data directory, and only the previous one has all records of {count} partitions"
+                "it has started on another data directory, and only the previous one has all records of {count} of its \
+                 partitions"
             );
             let remedy = "If the disk is only unmounted, stop the node, mount the disk, and start the node. Otherwise, \
                           `highwater cluster elect --all --unclean` shows what an election would lose.";
@@ -119,8 +120,9 @@ impl Node {
                 "it has run on an older copy of its data directory, so {sole_replicas} of its partitions, which \
                  have no other replica, stay without a leader"
             );
-            let remedy = "If the newer directory still exists, make sure that the node runs on it. Then run `highwater cluster \
-                          elect --all --unclean --execute`, which continues from the records that the node has.";
+            let remedy = "If the newer directory still exists, make sure that the node runs on it. This finding remains until \
+                          an election: `highwater cluster elect --all --unclean` shows where each log ends, and --execute \
+                          continues from there.";
             return Some(NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy));
         }
         (!awaited.is_empty()).then(|| {

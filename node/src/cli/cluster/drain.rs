@@ -285,6 +285,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     warn_about_vote(client, quorum.as_ref(), node).await?;
     if dry_run {
         check_configurable(client, node).await?;
+        warn_about_leaderless(&placement, &assigned);
         return Ok(done);
     }
     set_drained(client, node, true).await?;
@@ -311,6 +312,20 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
     Ok(Decommissioned { unregistered: true, ..done })
+}
+
+/// Names the `assigned` partitions whose moves would wait, because they have no leader to copy from.
+fn warn_about_leaderless(placement: &Placement, assigned: &SortedSet<PartitionName>) {
+    let leaderless =
+        placement.partitions.iter().filter(|it| it.leader.is_none() && assigned.contains(&it.name()));
+    let names = Vec::from_iter(leaderless.map(|partition| partition.name().to_string()));
+    if !names.is_empty() {
+        note(format!(
+            "these partitions cannot move until they have a leader: {}\n  start a node that had all their records, or \
+             see `highwater cluster elect --all --unclean`",
+            format_name_list(&names)
+        ));
+    }
 }
 
 /// Fails if `node` runs with committed metadata that the controller lacks. It then looks like a stopped node, but may

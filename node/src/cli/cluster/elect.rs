@@ -499,7 +499,7 @@ fn human(elections: &Elections) -> String {
         align_right(&mut table, &[1]);
         for election in &elections.partitions {
             let lost = match (election.candidates.as_slice(), election.complete.as_slice()) {
-                ([], _) => "nothing: no replica runs, so no leader can be elected".to_owned(),
+                ([], _) => "unknown: no replica runs, so no leader can be elected".to_owned(),
                 // A running replica that was complete waits only if it may have lost records since.
                 (running, complete)
                     if !election.unverified.is_empty() || complete.iter().any(|id| running.contains(id)) =>

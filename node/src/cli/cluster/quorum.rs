@@ -130,6 +130,9 @@ impl Quorum {
 
     /// A sentence for each voter that the quorum cannot count on now.
     pub(super) fn missing_votes(&self) -> Vec<String> {
+        let has_spare_node =
+            self.members.iter().any(|it| it.role == Role::Observer && it.health != Health::Silent);
+        let preparation = if has_spare_node { "" } else { "add a node and " };
         let missing = |voter: &Member| {
             let id = voter.id;
             if self.role(id) == Some(Role::Observer) {
@@ -138,7 +141,7 @@ impl Quorum {
                 ));
             }
             (voter.health == Health::Silent).then(|| {
-                format!("voter {id} is silent. Start it, or if it is gone for good, add a node and run `highwater cluster decommission {id}`. `highwater cluster remove-voter {id}` removes only its vote")
+                format!("voter {id} is silent. Start it, or if it will not return, {preparation}run `highwater cluster decommission {id}`. `highwater cluster remove-voter {id}` removes only its vote")
             })
         };
         self.members.iter().filter(|member| member.role != Role::Observer).filter_map(missing).collect()

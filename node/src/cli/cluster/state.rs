@@ -110,7 +110,7 @@ pub(super) async fn check_fresh(client: &Client, what: &str) -> Result<MetadataS
 
 /// Explains why metadata of this age are unreliable.
 pub(super) fn describe_staleness(age: Duration) -> String {
-    format!("the last word of a controller is {} s old", age.as_secs())
+    format!("no controller has responded for {} s", age.as_secs())
 }
 
 /// Returns the error that `what` is unknown, with `reason` and any fault of the cluster.

@@ -8,7 +8,7 @@ use highwater_client::ClientError;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::ExecuteArgs;
-use highwater_command_support::output::{align_right, bytes, note, table, text};
+use highwater_command_support::output::{align_right, bytes, count, note, table, text};
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::health::{DescribeNodeHealth, FindingKind, NodeFinding};
@@ -163,8 +163,9 @@ impl StraysArgs {
         let unknown_nodes = listings.unheard;
         if self.action != StrayAction::List && !unknown_nodes.is_empty() && !self.allow_incomplete {
             return Err(CliError::new(format!(
-                "nodes {unknown_nodes:?} do not list their logs, and may have other copies: start or upgrade them, or \
-                 continue without their logs with --allow-incomplete"
+                "these nodes do not list their logs, and may have other copies: {}\n  start or upgrade them, or continue \
+                 without their logs with --allow-incomplete",
+                Vec::from_iter(unknown_nodes.iter().map(ToString::to_string)).join(", ")
             )));
         }
         if self.action == StrayAction::Adopt {
@@ -374,7 +375,12 @@ pub(super) async fn find_former_replicas(client: &Client, partitions: &[Partitio
     let mut found = Vec::new();
     for (broker, listing) in &listings.by_broker {
         for log in &listing.logs {
-            if let Some(partition) = partition_with_records(log).filter(|name| names.contains(name)) {
+            let Some(partition) = partition_with_records(log).filter(|name| names.contains(name)) else {
+                continue;
+            };
+            // A log of another topic with the same name can never become a replica.
+            let topic = client.topic(&partition.topic).await;
+            if !topic.is_ok_and(|topic| topic.id.0 != log.id.partition.topic_id.0) {
                 found.push(FormerReplica {
                     broker: *broker,
                     partition,
@@ -520,7 +526,12 @@ fn human(report: &StraysReport) -> String {
     let mut table =
         table(["TOPIC", "PARTITION", "NODE", "LAST EPOCH", "END OFFSET", "SIZE", "ACTION", "DIRECTORY"]);
     align_right(&mut table, &[1, 2, 3, 4, 5]);
-    for row in &report.logs {
+    // An internal topic has 50 partitions, whose empty logs would bury the others.
+    let (empty_internal, rows): (Vec<_>, Vec<_>) = report
+        .logs
+        .iter()
+        .partition(|row| row.end_offset == 0 && row.topic.as_deref().is_some_and(is_internal));
+    for row in rows {
         table.add_row([
             row.topic.clone().unwrap_or_else(|| row.topic_id.clone()),
             row.partition.to_string(),
@@ -537,6 +548,10 @@ fn human(report: &StraysReport) -> String {
     } else {
         text(&table)
     };
+    if !empty_internal.is_empty() {
+        let logs = count(empty_internal.len() as u64, "empty log", "empty logs");
+        out += &format!("and {logs} of internal topics, which --json lists\n");
+    }
     out.extend(
         report
             .unknown_nodes

@@ -384,8 +384,8 @@ fn votes(member: &Member) -> bool {
 
 fn no_observer(node: i32) -> CliError {
     CliError::new(format!(
-        "no node {node} follows the quorum without a vote: is it started, with --initial-controllers naming the others? \
-         `highwater cluster quorum` shows who follows"
+        "node {node} is not a running observer: is it started, with --initial-controllers naming the others? \
+         `highwater cluster quorum` lists the observers"
     ))
 }
 
