@@ -179,7 +179,7 @@ impl MirrorFinding {
     }
 
     /// Whether this finding names topics that are not copied because their names are taken in the target.
-    pub(crate) fn is_name_taken(&self) -> bool {
+    pub fn is_name_taken(&self) -> bool {
         self.text.starts_with(NAME_TAKEN)
     }
 

@@ -2,7 +2,7 @@
 
 use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
-use super::{controller, dry_run, findings, lines, wait};
+use super::{controller, dry_run, findings, lines, wait, waiting_consumers};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -147,6 +147,8 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
         let known = controller::all(&client).await?.into_iter().find(|known| known.name == args.name);
         let known_options = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
+        let previous =
+            known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
         let (mut mirror, mut options) =
             (known.map_or_else(default_mirror, |known| known.mirror), known_options.clone());
         args.apply(&mut mirror, &mut options)?;
@@ -156,6 +158,8 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
             Remote::new(url, &settings).map_err(|reason| CliError::usage(format!("--schemas: {reason}")))?;
         }
         mirror.client = encode_client_settings(&settings);
+        let selection = MirrorSelection::compile(&mirror, &options).map_err(CliError::new)?;
+        waiting_consumers::check_none_wait(&client, &selection, previous.as_ref()).await?;
 
         let (name, mirror) = (args.name.clone(), Box::new(mirror));
         if args.dry_run.is_set() {
@@ -182,20 +186,26 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let created = Created { mirror: view.name, source: view.source, topics, notes };
         output.print(&created, human)?;
         if args.wait {
-            wait_for_copy(&client, &scope, &created.notes[..created.notes.len().min(NOTES_MAX)]).await?;
+            let reported = &created.notes[..created.notes.len().min(NOTES_MAX)];
+            wait_for_copy(&client, &scope, &selection, reported).await?;
         }
         Ok(())
     })
 }
 
 /// Waits until the mirror has caught up, and prints the final findings that are not `reported` yet.
-async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]) -> Result<(), CliError> {
+async fn wait_for_copy(
+    client: &Client,
+    scope: &MirrorScope,
+    selection: &MirrorSelection,
+    reported: &[String],
+) -> Result<(), CliError> {
     // Copying can take hours, so check before the wait, too.
     let status = controller::compared(client, "status", scope).await?;
-    check_selected_topics(&status)?;
+    check_selected_topics(selection, &status)?;
     check_schemas(client, &scope.mirror).await?;
     let status = wait::until_caught_up_with(client, scope, &status).await?;
-    check_selected_topics(&status)?;
+    check_selected_topics(selection, &status)?;
     check_schemas(client, &scope.mirror).await?;
     let mut found = status.findings();
     if status.topics.is_empty() {
@@ -214,7 +224,7 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
     found.sort_by_key(|finding| finding.decision().is_none());
     let mut notes =
         format_findings(&found, |it| !matches!(it, FindingVerdict::Excluded | FindingVerdict::Differs));
-    notes.splice(..0, named_topics_of_other_mirrors(&status, &found)?);
+    notes.splice(..0, named_topics_of_other_mirrors(selection, &found));
     notes.retain(|note| !reported.contains(note));
     let notes = findings::section("notes", &truncate_notes(&scope.mirror, notes));
     note(format!(
@@ -226,15 +236,10 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
 }
 
 /// Returns a note for each topic that `--topics` names in full, but that another mirror copies.
-fn named_topics_of_other_mirrors(
-    status: &MirrorStatus,
-    found: &[MirrorFinding],
-) -> Result<Vec<String>, CliError> {
-    let selection =
-        MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
+fn named_topics_of_other_mirrors(selection: &MirrorSelection, found: &[MirrorFinding]) -> Vec<String> {
     let is_named = |it: &&MirrorFinding| it.topics.iter().any(|name| selection.named_topics.contains(name));
     let taken = found.iter().filter(|it| it.is_in_other_mirror()).filter(is_named);
-    Ok(taken.map(|finding| format!("{finding} This command has not waited for that mirror.")).collect())
+    taken.map(|finding| format!("{finding} This command has not waited for that mirror.")).collect()
 }
 
 fn truncate_notes(mirror: &str, mut notes: Vec<String>) -> Vec<String> {
@@ -261,9 +266,7 @@ async fn check_schemas(client: &Client, mirror: &str) -> Result<(), CliError> {
 }
 
 /// Fails if the mirror cannot copy a selected topic, or if a selected, writable topic lacks records.
-fn check_selected_topics(status: &MirrorStatus) -> Result<(), CliError> {
-    let selection =
-        MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
+fn check_selected_topics(selection: &MirrorSelection, status: &MirrorStatus) -> Result<(), CliError> {
     let reasons = Vec::from_iter(selection.uncopied_topics(status).iter().map(ToString::to_string));
     if reasons.is_empty() {
         return Ok(());

@@ -20,6 +20,7 @@ pub(super) mod topic_deletion;
 pub(super) mod values;
 mod verify;
 mod wait;
+mod waiting_consumers;
 
 use clap::{Args, Subcommand};
 use highwater_command_support::Output;

@@ -5,6 +5,7 @@ use super::delete::{loss_reason, only_copies_reason, only_copies_text, request_i
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_mirror::deletion::{DeletionImpact, TargetOnlyOffsets};
+use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion_points::PromotionPoints;
@@ -40,6 +41,8 @@ pub(in crate::cli) struct MirrorLosses {
     produced: Vec<WritablePartition>,
     /// The topics that deleted mirrors have made writable, and that no mirror compares with the source.
     migrated: PromotionPoints,
+    /// The topics that occupy the name of a selected topic, which a mirror copies as soon as they are deleted.
+    placeholders: Vec<String>,
 }
 
 impl MirrorLosses {
@@ -57,6 +60,8 @@ impl MirrorLosses {
         }
         losses.migrated.assign_to(&mut mirrors);
         for mut status in mirrors {
+            let taken = status.findings().into_iter().filter(MirrorFinding::is_name_taken);
+            losses.placeholders.extend(taken.flat_map(|it| it.topics).filter(|name| topics.contains(name)));
             status.topics.retain(|topic| topics.contains(&topic.name));
             if status.topics.is_empty() {
                 continue;
@@ -117,7 +122,8 @@ impl MirrorLosses {
 
     /// Refuses a deletion while consumers are running.
     pub(in crate::cli) async fn check_consumers(&self, client: &Client) -> Result<(), CliError> {
-        let topics = self.saved_offsets.iter().chain(self.migrated.names()).cloned();
+        let topics =
+            self.saved_offsets.iter().chain(self.migrated.names()).chain(&self.placeholders).cloned();
         check_no_consumers(client, &Vec::from_iter(topics)).await
     }
 

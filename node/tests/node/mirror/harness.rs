@@ -6,7 +6,8 @@ use crate::launcher::{Background, run_to_exit};
 use crate::retry::Retry;
 use bytes::Bytes;
 use highwater_client::messages::{
-    FetchPartition, FetchRequest, FetchTopic, MetadataRequest, MetadataRequestTopic,
+    ConsumerGroupHeartbeatRequest, FetchPartition, FetchRequest, FetchTopic, MetadataRequest,
+    MetadataRequestTopic,
 };
 use highwater_client::{
     Cluster, ErrorCode, LeaderEpoch, NewRecord, PartitionIndex, TcpDial, Timestamp, TransactionOptions,
@@ -165,6 +166,25 @@ impl Operator {
         let topics = Some(topics.iter().map(topic).collect());
         let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
         block_on(async { self.client().send(&request).await.unwrap() });
+    }
+
+    /// Joins `group` with a member that subscribes to `topics`, which need not exist. The member stays until its
+    /// session expires.
+    pub(super) fn subscribe(&self, group: &str, topics: &[&str]) {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: group.to_owned(),
+            member_id: "member".to_owned(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(topics.iter().map(|name| (*name).to_owned()).collect()),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        block_on(async {
+            let client = self.client();
+            let coordinator = client.coordinator(group).await.unwrap();
+            let response = client.send_to(coordinator, &request).await.unwrap();
+            assert_eq!(response.error_code, ErrorCode::None);
+        });
     }
 
     /// Writes one record to partition 0 in a transaction.

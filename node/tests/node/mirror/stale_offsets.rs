@@ -287,3 +287,31 @@ fn a_running_consumer_blocks_the_deletion_of_a_copy() {
         new.run_ok("topic delete orders");
     });
 }
+
+#[test]
+fn a_moved_consumer_does_not_start_in_a_later_stage_before_its_offset() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        commit(new, 2);
+        new.subscribe("billing", &["orders", "refunds"]);
+        new.assert_output("mirror create old --topics orders,ref*", 1, "billing: refunds\n");
+
+        // A consumer that may create topics takes the name, and the deletion would start the copy.
+        new.run_ok("topic create refunds");
+        new.assert_output("mirror create old --topics refunds --wait", 1, "exists here already");
+        new.assert_output("topic delete refunds", 1, "still consume refunds");
+    });
+}
+
+#[test]
+fn the_subscription_of_an_excluded_group_does_not_block_a_stage() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders");
+        commit(new, 2);
+        new.subscribe("billing", &["refunds"]);
+        start_stage(old, new, "refunds --exclude-groups billing");
+    });
+}
