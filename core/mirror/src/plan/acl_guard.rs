@@ -214,6 +214,11 @@ impl<'a> AclGuard<'a> {
 impl SyncDraft<'_> {
     /// Whether an operator has deleted `acl`, which the target lacks, after a mirror of this source copied it.
     pub(super) fn was_deleted_here(&self, acl: &Acl) -> bool {
+        self.was_copied_from_source(acl)
+    }
+
+    /// Whether this mirror, or another one of the same source, has copied `acl`.
+    pub(super) fn was_copied_from_source(&self, acl: &Acl) -> bool {
         self.was_copied(acl) || self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
     }
 }

@@ -34,8 +34,7 @@ impl SyncDraft<'_> {
         for acl in source_acls {
             let is_new_grant = acl.permission == Permission::Allow
                 && !self.image().security().acls.contains(acl)
-                && !self.was_copied(acl)
-                && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()));
+                && !self.was_copied_from_source(acl);
             if is_new_grant && exclusions.iter().any(|pattern| matches_acl(pattern, acl)) {
                 excluded.push(acl.to_string());
             } else if is_new_grant && topics.owner(acl) == AclOwner::Target {
@@ -110,8 +109,13 @@ impl SyncDraft<'_> {
         }
         let reopens_topic = |revoked: &Acl| {
             let origins = [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Unrelated];
-            let mut covered = origins.into_iter().flat_map(|origin| topics.covered_by(revoked, origin));
-            covered.any(|name| grant.covers_name(name) && access.would_open(grant, name, source_acls))
+            let covered = origins.into_iter().flat_map(|origin| topics.covered_by(revoked, origin));
+            // The topic of a later stage is not known yet, so the ACLs' own names stand in for it.
+            let later = [&*revoked.name, &*grant.name].into_iter().filter(|name| {
+                *name != WILDCARD && revoked.covers_name(name) && self.image().topic(name).is_none()
+            });
+            let mut names = covered.chain(later);
+            names.any(|name| grant.covers_name(name) && access.would_open(grant, name, source_acls))
         };
         let revoked = self.revoked_grants().find(|revoked| {
             may_share_requests(grant, revoked)
@@ -173,8 +177,7 @@ impl SyncDraft<'_> {
     fn has_own_acl(&self, scope: &Acl, source_acls: &SortedSet<Acl>, topics: &TargetTopics) -> bool {
         enclosing(&self.image().security().acls, scope).any(|acl| {
             let is_from_a_source = source_acls.contains(acl)
-                || self.was_copied(acl)
-                || self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+                || self.was_copied_from_source(acl)
                 || topics.is_recorded_by_other_source(acl);
             acl.name != WILDCARD && !is_from_a_source
         })
@@ -426,7 +429,7 @@ impl SyncDraft<'_> {
         })
     }
 
-    /// Reports the ACLs on resources other than topics that only the target has. Without a history, grants that an
+    /// Reports the ACLs that only the target has, and that cover no copied topic. Without a history, grants that an
     /// earlier mirror left behind look like the operator's own.
     pub(super) fn report_untracked_acls(
         &mut self,
@@ -437,7 +440,7 @@ impl SyncDraft<'_> {
     ) {
         let image = self.image().clone();
         let mut by_type: SortedMap<ResourceType, Vec<String>> = SortedMap::new();
-        for acl in image.security().acls.iter().filter(|acl| acl.resource_type != ResourceType::Topic) {
+        for acl in image.security().acls.iter() {
             let is_tracked = source_acls.contains(acl)
                 || excluded.contains(acl)
                 || self.was_copied(acl)
@@ -445,7 +448,13 @@ impl SyncDraft<'_> {
             if is_tracked {
                 continue;
             }
-            if let Some(finding) =
+            if acl.resource_type == ResourceType::Topic {
+                // The mirror that has promoted the topics may have no promotion left in which to ask.
+                let covers = |origin| !topics.covered_by(acl, origin).is_empty();
+                if covers(TopicOrigin::Promoted) && !covers(TopicOrigin::Copied) {
+                    self.findings.extend(self.sibling_grant_finding(acl, topics));
+                }
+            } else if let Some(finding) =
                 self.failback_finding(acl, access).or_else(|| access.foreign_grant_finding(acl))
             {
                 self.findings.push(finding);
