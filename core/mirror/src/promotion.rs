@@ -137,10 +137,25 @@ pub fn promotion_blockers(
 /// Returns a finding for the operator for each partition of the topic whose copying has stopped. These findings
 /// block a promotion, and waiting does not resolve them.
 pub fn stop_findings(image: &MetadataImage, id: TopicId, reports: &PartitionReports) -> Vec<MirrorFinding> {
-    let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
-    let finding =
-        |(_, stop)| MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, format!("{stop}."));
+    let Some((topic, copy)) = image.topic_by_id(id).zip(image.mirrors().topic(id)) else { return Vec::new() };
+    let finding = |(_, stop)| {
+        let text = complete_stop_advice(&format!("{stop}."), &copy.mirror, &topic.name);
+        MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, text)
+    };
     stopped_partitions(topic, reports).into_iter().map(finding).collect()
+}
+
+/// Adds the names to the commands in the `message` of a stopped partition, which knows neither.
+pub fn complete_stop_advice(message: &str, mirror: &str, topic: &str) -> String {
+    message
+        .replace(
+            "mirror resume --truncate`",
+            &format!("mirror resume {mirror} {topic} --truncate --execute`"),
+        )
+        .replace("mirror resume`", &format!("mirror resume {mirror} {topic}`"))
+        .replace("mirror failover`", &format!("mirror failover {mirror} {topic}`"))
+        .replace("topic delete --force`", &format!("topic delete {topic} --force`"))
+        .replace("topic delete`", &format!("topic delete {topic}`"))
 }
 
 /// Returns the topics that deleted mirrors of a mirror's source have promoted. Groups may still consume them at the

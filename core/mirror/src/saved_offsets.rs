@@ -218,7 +218,7 @@ fn pending_remedy(
     }
     let group = shell_quote(group);
     let command = if !left.is_empty() && !saved.is_share {
-        format!("mirror attach {mirror} {group} --execute")
+        format!("mirror attach {mirror} {group} --execute --topic {}", saved.topic)
     } else {
         format!("group delete-offsets {group} --topic {}", saved.topic)
     };
@@ -253,8 +253,9 @@ fn restored_remedy(
                 && !left.is_empty() =>
         {
             format!(
-                "After a trial, `highwater mirror attach {} {quoted} --execute` gives it the source's offsets.",
-                copy.mirror
+                "After a trial, `highwater mirror attach {} {quoted} --execute --topic {}` gives it the source's \
+                 offsets.",
+                copy.mirror, saved.topic
             )
         }
         _ => format!("After a trial, {}", reset_advice(group, &saved.topic, &left)),

@@ -48,9 +48,9 @@ impl MirrorService {
         self: &Arc<Self>,
         scope: &MirrorScope,
     ) -> Result<Vec<String>, MirrorRejection> {
-        crate::promoting::check_late_fence(&self.host.image(), scope)?;
-        let mut preview = self.preview_promotion(scope).await?;
         let run = self.current_run(&scope.mirror)?;
+        crate::promoting::check_late_fence(&run, &self.host.image(), scope).await?;
+        let mut preview = self.preview_promotion(scope).await?;
         if !preview.topics.is_empty() {
             let checked = async { run.source()?.0.check_fence(&preview.topics).await };
             checked.await.map_err(|error| MirrorRejection::invalid(error.to_string()))?;

@@ -39,12 +39,11 @@ impl LateWrites {
         let earlier_stages = source.late_write_findings(name, &points).await?;
         let mut writable = plan::mirrored_topics(image, name);
         writable.retain(|(_, copy)| copy.phase.is_writable());
-        if writable.is_empty() {
-            return Ok(Self { earlier_stages, ..Self::default() });
-        }
-        let source_ends = source
-            .end_offsets(&Vec::from_iter(writable.iter().map(|(topic, _)| topic.name.to_string())))
-            .await?;
+        let names = Vec::from_iter(writable.iter().map(|(topic, _)| topic.name.to_string()));
+        let source_ends = match image.mirrors().get(name) {
+            Some(mirror) if !names.is_empty() => source.end_offsets_of(&mirror.cluster_id, &names).await?,
+            _ => return Ok(Self { earlier_stages, ..Self::default() }),
+        };
         let mut late_offsets = SortedMap::new();
         let mut unreadable = Vec::new();
         for (topic, copy) in writable {

@@ -156,7 +156,7 @@ impl MirrorService {
         should_fence: bool,
     ) -> Result<MirrorControlReply, MirrorRejection> {
         if should_fence {
-            check_late_fence(&self.host.image(), scope)?;
+            check_late_fence(run, &self.host.image(), scope).await?;
         }
         let (_, selection) = run.source().map_err(|error| MirrorRejection::invalid(error.to_string()))?;
         let effective_scope = |image: &MetadataImage| plan::promotion_scope(image, scope, selection);
@@ -410,18 +410,33 @@ impl MirrorService {
     }
 }
 
-/// Rejects `--fence` for topics that were promoted without it. A command that names no topics and still has some to
-/// promote applies only to those.
-pub(crate) fn check_late_fence(image: &MetadataImage, scope: &MirrorScope) -> Result<(), MirrorRejection> {
+/// Rejects `--fence` for promoted topics that the source does not fence. A command that names no topics and still has
+/// some to promote applies only to those.
+pub(crate) async fn check_late_fence(
+    run: &MirrorRun,
+    image: &MetadataImage,
+    scope: &MirrorScope,
+) -> Result<(), MirrorRejection> {
     let mut topics = plan::topics_in_scope(image, scope)?;
     if scope.topics.is_empty() && topics.iter().any(|(_, copy)| !copy.phase.is_writable()) {
         return Ok(());
     }
-    topics.retain(|(_, copy)| matches!(copy.phase, MirrorPhase::Promoted(_)) && !copy.is_fenced);
+    topics.retain(|(_, copy)| matches!(copy.phase, MirrorPhase::Promoted(_)));
     if topics.is_empty() {
         return Ok(());
     }
-    let names = Vec::from_iter(topics.iter().map(|(topic, _)| topic.name.to_string()));
+    // The metadata record only that a fence was requested. It may have been refused, or removed since.
+    let promoted = Vec::from_iter(topics.iter().map(|(topic, _)| topic.name.to_string()));
+    let unfenced = match run.source() {
+        Ok((source, _)) => source.unfenced_topics(&promoted).await,
+        Err(_) => None,
+    };
+    let names = unfenced.unwrap_or_else(|| {
+        topics.iter().filter(|(_, copy)| !copy.is_fenced).map(|(topic, _)| topic.name.to_string()).collect()
+    });
+    if names.is_empty() {
+        return Ok(());
+    }
     Err(MirrorRejection::invalid(format!(
         "--fence cannot fence topics that are already promoted: {}. Leave them out. To fence them, run \
          `highwater acl deny --user '*' --operation write --topic {}` at the source.",

@@ -527,9 +527,10 @@ impl<'a> TargetOffsets<'a> {
             return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
         }
         format!(
-            "`highwater mirror attach {} {} --execute` gives it the source's offsets, and {keep}",
+            "`highwater mirror attach {} {} --execute --topic {}` gives it the source's offsets, and {keep}",
             self.mirror,
-            shell_quote(id)
+            shell_quote(id),
+            pair.topic_name
         )
     }
 

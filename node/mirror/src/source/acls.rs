@@ -231,6 +231,12 @@ impl SourceClient {
         })
     }
 
+    /// Returns those `topics` that lack the ACL of [`Self::fence`], or `None` if the source's ACLs cannot be read.
+    pub(crate) async fn unfenced_topics(&self, topics: &[String]) -> Option<Vec<String>> {
+        let Ok(DescribeAclsResult::Read(acls, _)) = self.describe_acls().await else { return None };
+        Some(topics.iter().filter(|topic| !acls.contains(&fence_acl(topic))).cloned().collect())
+    }
+
     /// Rejects a fence that would lock out consumers. Changes nothing.
     pub(crate) async fn check_fence(&self, topics: &[String]) -> Result<(), SourceError> {
         // If the source has no authorizer or the user may not describe ACLs, skip this check: CreateAcls then

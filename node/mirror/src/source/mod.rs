@@ -230,9 +230,18 @@ impl SourceClient {
         cluster_id: &str,
         topics: &[String],
     ) -> Result<TopicEnds, SourceError> {
+        self.end_offsets_in(self.metadata_of(cluster_id, topics).await?).await
+    }
+
+    /// Requests the metadata of `topics`. Fails unless the source is the cluster `cluster_id`.
+    async fn metadata_of(
+        &self,
+        cluster_id: &str,
+        topics: &[String],
+    ) -> Result<MetadataResponse, SourceError> {
         let metadata = self.metadata(Some(topics), false).await?;
         check_cluster(cluster_id, metadata.cluster_id.as_deref().unwrap_or_default())?;
-        self.end_offsets_in(metadata).await
+        Ok(metadata)
     }
 
     async fn end_offsets_in(&self, metadata: MetadataResponse) -> Result<TopicEnds, SourceError> {
@@ -260,8 +269,7 @@ impl SourceClient {
 
     /// Reads the start and end offsets of `topics`. Fails unless the source is the cluster `cluster_id`.
     pub(crate) async fn logs(&self, cluster_id: &str, topics: &[String]) -> Result<SourceLogs, SourceError> {
-        let metadata = self.metadata(Some(topics), false).await?;
-        check_cluster(cluster_id, metadata.cluster_id.as_deref().unwrap_or_default())?;
+        let metadata = self.metadata_of(cluster_id, topics).await?;
         let mut starts = SortedMap::new();
         for (leader, mut request) in plan_end_offset_requests(metadata.clone()).1 {
             for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {

@@ -97,8 +97,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             Vec::from_iter(topics.filter(|it| it.phase.is_writable() == is_own).map(|it| it.name.clone()))
         };
         let deleted_topics = names(false);
-        let dry_run =
-            args.dry_run.is_set() || (args.delete_topics && !args.execute && !deleted_topics.is_empty());
+        let dry_run = args.dry_run.is_set() || (args.delete_topics && !args.execute);
         let kept_topics = names(true);
         let is_refused = !deleted_topics.is_empty() && !args.delete_topics;
         if is_refused && dry_run {

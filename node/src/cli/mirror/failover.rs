@@ -102,9 +102,12 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     found.notes.extend(status.notes.iter().filter(is_unreported).cloned());
     found.notes.extend(before.mirror.is_paused.then(|| STALE_WHILE_PAUSED.to_owned()));
     found.notes.extend(damaged_copies(&before));
-    found.notes.extend(how_to_rewind(&before));
+    if !before.topics.is_empty() {
+        found.notes.extend(how_to_rewind(&before));
+    }
     found.notes.extend(last_complete(&before));
-    output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
+    output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())?;
+    findings::check_has_topics(&status.name, status.topics.len())
 }
 
 /// Names the records that the copy had, but has lost. `Loss` counts only those that it never received.

@@ -3,6 +3,7 @@
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::plan::format_name_list;
+use highwater_operations::CliError;
 use serde::Serialize;
 
 /// The maximum number of findings per section in text output. JSON output has all.
@@ -61,6 +62,16 @@ pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
     ))
 }
 
+/// Fails a promotion or failover of a mirror without topics, which leaves nothing writable.
+pub(super) fn check_has_topics(mirror: &str, topic_count: usize) -> Result<(), CliError> {
+    if topic_count > 0 {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "no topic is writable, because the mirror has none\n  `highwater mirror create {mirror} --topics NAMES` selects others"
+    )))
+}
+
 impl FindingsReport {
     pub(super) fn of(findings: &[MirrorFinding]) -> Self {
         Self {
@@ -83,19 +94,6 @@ impl FindingsReport {
         ];
         parts.into_iter().map(|(title, sentences)| section(title, sentences)).collect()
     }
-}
-
-/// Adds the names to the commands in the `message` of a stopped partition, which knows neither.
-pub(super) fn complete_stop_advice(message: &str, mirror: &str, topic: &str) -> String {
-    message
-        .replace(
-            "mirror resume --truncate`",
-            &format!("mirror resume {mirror} {topic} --truncate --execute`"),
-        )
-        .replace("mirror resume`", &format!("mirror resume {mirror} {topic}`"))
-        .replace("mirror failover`", &format!("mirror failover {mirror} {topic}`"))
-        .replace("topic delete --force`", &format!("topic delete {topic} --force`"))
-        .replace("topic delete`", &format!("topic delete {topic}`"))
 }
 
 /// Sentences under a title; nothing if there are none.

@@ -103,7 +103,8 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     note(dry_run::NOTHING_CHANGED);
     let copies = Vec::from_iter(status.copies());
     check_earlier_topics(&status, &copies, &findings, "would be")?;
-    check_retry(copies.is_empty(), &findings)
+    check_retry(copies.is_empty(), &findings)?;
+    findings::check_has_topics(&scope.mirror, status.topics.len())
 }
 
 /// Returns the status, once the mirror has had the chance to create the copies that the command needs.
@@ -181,6 +182,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         })
     };
     let outcome = outcome.and_then(|()| check_retry(is_repeated, &findings));
+    let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, promoted.len()));
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
         let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));

@@ -175,7 +175,7 @@ fn topic_remarks(mirror: &str, topic: &TopicView) -> Vec<String> {
         }
     }
     for (message, partitions) in stopped {
-        let message = super::findings::complete_stop_advice(message, mirror, name);
+        let message = highwater_mirror::promotion::complete_stop_advice(message, mirror, name);
         let (noun, verb) = if partitions.len() == 1 { ("partition", "has") } else { ("partitions", "have") };
         remarks.push(format!("{name} {noun} {} {verb} stopped: {message}", format_name_list(&partitions)));
     }

@@ -1,11 +1,12 @@
 //! `--wait`: waits until the copy has every record and group offset that the source had at the start of the wait.
 
 use super::controller;
-use super::findings::{complete_stop_advice, section, within};
+use super::findings::{section, within};
 use highwater_command_support::output::{note, progress};
 use highwater_command_support::waiting::ReportBackoff;
 use highwater_mirror::finding::{FindingVerdict, RESTORE_PENDING, format_findings};
 use highwater_mirror::message::MirrorScope;
+use highwater_mirror::promotion::complete_stop_advice;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;

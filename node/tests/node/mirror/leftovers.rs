@@ -491,3 +491,58 @@ fn promote_includes_a_deleted_topic_that_its_comparison_copies_again() {
         new.produce("refunds", 10..15);
     });
 }
+
+#[test]
+fn a_wider_grant_does_not_undo_a_revocation_on_a_later_stages_topic() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
+        create_with_grant(old, "read --topic a2");
+        start_stage(old, new, "a1");
+        new.run_ok("mirror promote old");
+        new.run_ok("acl remove --user app");
+        old.run_ok("acl allow --user app --operation all --topic a2");
+        new.run_ok("mirror verify old");
+        start_stage(old, new, "a2");
+        new.assert_output("mirror promote old", 1, "restore access that was revoked here");
+        assert!(!new.run_ok("acl list").contains("User:app"));
+    });
+}
+
+#[test]
+fn a_mirror_without_copies_is_not_promoted_and_survives_a_preview_of_its_deletion() {
+    with_pair(start_broker, |old, new| {
+        start_stage(old, new, "misspelled");
+        for command in ["promote old --dry-run", "promote old", "failover old"] {
+            new.assert_output(&format!("mirror {command}"), 1, "no topic is writable");
+        }
+        new.assert_output("mirror delete old --delete-topics", 0, "nothing is deleted yet");
+        new.run_ok("mirror status old");
+    });
+}
+
+#[test]
+fn the_next_mirror_asks_about_a_revoked_grant_while_the_first_still_exists() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
+        create_with_grant(old, "read --topic a1");
+        start_stage(old, new, "a1");
+        new.run_ok("mirror promote old");
+        new.run_ok(&format!("mirror create next --from {} --wait --topics a2", old.address));
+        old.run_ok("acl remove --user app");
+        new.assert_output("mirror promote next", 1, "Another mirror copied this ACL");
+        new.run_ok("mirror promote next --accept acls");
+    });
+}
+
+#[test]
+fn a_repeated_promotion_does_not_claim_a_fence_that_the_source_lacks() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
+        create_with_grant(old, "read --topic a1");
+        start_stage(old, new, "a1");
+        new.run_ok("mirror promote old --fence");
+        new.run_ok("mirror promote old --fence");
+        old.run_ok("acl remove --user * --operation write --topic a1");
+        new.assert_output("mirror promote old --fence", 1, "cannot fence topics that are already promoted");
+    });
+}

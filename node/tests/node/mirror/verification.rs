@@ -71,7 +71,7 @@ fn a_group_with_trial_commits_is_reported_until_attached_and_then_follows_the_so
         new.assert_output(
             &format!("mirror {verb} old"),
             1,
-            "`highwater mirror attach old billing --execute`",
+            "`highwater mirror attach old billing --execute --topic orders`",
         );
     }
     assert_eq!(new.json("mirror attach old billing")["offsets"][0]["from"], 4);

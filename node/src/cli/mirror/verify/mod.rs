@@ -435,7 +435,7 @@ fn stall_reason(status: &MirrorStatus, topic_partition: &Lane) -> Option<String>
     let topic = status.topics.iter().find(|topic| *topic.name == *topic_partition.topic)?;
     match copy_state(status, topic_partition) {
         _ if topic.phase.is_writable() => Some("the topic takes writes here".to_owned()),
-        Some(CopyState::Stopped(stop)) => Some(super::findings::complete_stop_advice(
+        Some(CopyState::Stopped(stop)) => Some(highwater_mirror::promotion::complete_stop_advice(
             &format!("the copy has stopped: {stop}"),
             &status.name,
             &topic.name,
