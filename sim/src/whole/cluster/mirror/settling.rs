@@ -9,6 +9,7 @@ use super::{COMPACTED, ClusterPair, LIVENESS_TIMEOUT, LOSSY, TOPICS, operator};
 use crate::shared::check::dump::{DumpedBatch, LogDump};
 use bytes::Bytes;
 use highwater_core::batch::{BatchContent, TransactionMarker};
+use highwater_core::ids::Offset;
 use highwater_core::ids::ProducerId;
 use highwater_core::metadata::ConfigResource;
 use highwater_core::sorted::SortedMap;
@@ -39,9 +40,16 @@ impl ClusterPair {
         self.heal_target().await?;
         let raise_min_isr = source_operator::raise_min_isr(self.client(ClusterSide::Source, "operator"));
         self.await_task("the change of min.insync.replicas", self.clients.spawn(raise_min_isr)).await?;
-        self.await_catch_up().await?;
-        self.await_copied_policies().await?;
-        self.target.await_convergence().await;
+        // The source may still abort an expired transaction that has no records, which appends a marker.
+        loop {
+            self.await_catch_up().await?;
+            let copied_ends = self.source_ends();
+            self.await_copied_policies().await?;
+            self.target.await_convergence().await;
+            if self.source_ends() == copied_ends {
+                break;
+            }
+        }
         self.target.compare_logs();
         for topic_partition in self.source.mirror_partitions() {
             self.migration.record_verdict(
@@ -50,6 +58,13 @@ impl ClusterPair {
             );
         }
         self.check_no_violation()
+    }
+
+    /// Returns the end offset of each mirrored partition at the source, if it has a leader.
+    fn source_ends(&self) -> Vec<Option<Offset>> {
+        let end =
+            |partition| self.source.leader_of(partition)?.1.inspect(|replica, _| replica.log_end()).ok();
+        self.source.mirror_partitions().into_iter().map(end).collect()
     }
 
     /// Waits until the target has copied everything from the source, and reports a violation of L13 (a mirror

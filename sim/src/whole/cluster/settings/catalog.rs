@@ -180,6 +180,15 @@ pub(super) const SETTINGS: &[ModelledSetting] = &[
             Observer::Node(|node| Some(node.broker_config().tiering.back_up_all_topics.into())),
         )
     },
+    ModelledSetting {
+        counts_local_file: true,
+        weaker: &[("highwater.tiering.delete.delay.ms", "0")],
+        ..number(
+            "highwater.tiering.delete.delay.ms",
+            DAY_MS,
+            Observer::Node(|node| Some(node.broker_config().tiering.delete_delay.as_millis() as i64)),
+        )
+    },
     // A broker's lease lasts a third of its own timeout, and must outlast the heartbeat interval of 300 ms.
     ModelledSetting {
         counts_local_file: true,

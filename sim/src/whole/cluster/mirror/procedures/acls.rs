@@ -262,10 +262,14 @@ async fn continue_with_second_mirror(session: &mut OperatorSession) -> Checked {
     session.define().await?;
     session.findings.resolve_all();
     session.findings.expect(Excluded, format!("This ACL was deleted here: {}.", deleted[0]));
+    let revoked = allow(Describe, FIRST, "erin");
+    session
+        .findings
+        .expect(Note, format!("Another mirror copied this ACL, and the source has removed it: {revoked}."));
     session.verify().await?;
     session.command(delete_first_mirror).await?;
     // The second mirror now reports on the ACLs that the first one copied.
-    let revoked = allow(Describe, FIRST, "erin");
+    session.findings.resolve("Another mirror copied");
     let denial = deny(Write, FIRST, "eve");
     session.findings.expect(Note, format!("stays for the applications here: {revoked}."));
     session.findings.expect(Note, format!("copied ACL denies writes here, too: {denial}."));
