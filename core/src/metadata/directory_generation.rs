@@ -20,6 +20,11 @@ pub fn announce_directory_generation(generation: u64) -> FeatureRange {
     FeatureRange { name: format!("{FEATURE_PREFIX}{generation}"), min: 0, max: 0 }
 }
 
+/// Returns the generation that a registration's `features` announce.
+pub(super) fn announced_generation(features: &[FeatureRange]) -> Option<u64> {
+    features.iter().find_map(|it| it.name.strip_prefix(FEATURE_PREFIX)?.parse().ok())
+}
+
 impl MetadataImage {
     /// Returns the last generation that the registered process of `broker` has reported, or 0 if there is none.
     pub fn directory_generation(&self, broker: BrokerId) -> u64 {
@@ -31,9 +36,8 @@ impl MetadataImage {
 
     /// Whether the `features` of a new process announce a lower generation than its predecessor has reported.
     pub(super) fn has_older_generation(&self, broker: BrokerId, features: &[FeatureRange]) -> bool {
-        let announced =
-            features.iter().find_map(|it| it.name.strip_prefix(FEATURE_PREFIX)?.parse::<u64>().ok());
-        announced.is_some_and(|generation| generation < self.directory_generation(broker))
+        announced_generation(features)
+            .is_some_and(|generation| generation < self.directory_generation(broker))
     }
 
     /// Returns the records that transform the generations in `before` into this image's.

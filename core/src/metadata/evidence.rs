@@ -4,6 +4,7 @@
 //! The evidence is part of the metadata, so it survives a change of controller, and every broker can describe it.
 
 use super::cow_map::CowMap;
+use super::directory_generation::announced_generation;
 use super::image::MetadataImage;
 use super::peer::LogEndReport;
 use super::records::{BrokerRegistration, PartitionState, Record, topic_partition};
@@ -35,6 +36,28 @@ pub struct ElectionEvidence {
     /// The leader epoch of the latest election whose winner may have lacked committed records, or of the latest
     /// return of a replica with an older data directory.
     pub unclean_epoch: Option<LeaderEpoch>,
+    /// The directories that the rolled-back ones among the `outdated` replicas have replaced.
+    pub newer_copies: Vec<NewerCopy>,
+}
+
+/// Identifies a broker's data directory as it was before a rollback, so that the controller recognises its return.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewerCopy {
+    pub broker: BrokerId,
+    /// The registrations that the last process on that directory may have persisted.
+    pub broker_epochs: RangeInclusive<BrokerEpoch>,
+    /// The last [generation](super::directory_generation) that this process has reported.
+    pub generation: u64,
+}
+
+impl NewerCopy {
+    /// Whether the `new` process runs on this directory, and so would not have counted as a rollback.
+    pub(super) fn has_returned(&self, new: &BrokerRegistration) -> bool {
+        let has_epoch =
+            persisted_epoch_of(&new.incarnation).is_some_and(|it| self.broker_epochs.contains(&it));
+        // A directory that was closed cleanly announces no generation.
+        has_epoch && announced_generation(&new.features).is_none_or(|it| it >= self.generation)
+    }
 }
 
 /// Identifies a data directory that has all committed records of a partition, but is not in use.
@@ -127,6 +150,12 @@ impl MetadataImage {
         let has_older_epoch =
             epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0));
         is_restart && (has_older_epoch || self.has_older_generation(broker, &new.features))
+    }
+
+    /// Describes the data directory of the registered process of `broker`, if that process has been active.
+    pub(super) fn current_copy(&self, broker: BrokerId) -> Option<NewerCopy> {
+        let broker_epochs = self.last_active_epoch(broker)?..=self.broker(broker)?.epoch;
+        Some(NewerCopy { broker, broker_epochs, generation: self.directory_generation(broker) })
     }
 
     /// Iterates over the leaderless partitions in which `broker` is outdated.
@@ -224,6 +253,7 @@ impl MetadataImage {
         let Some(state) = self.partition(partition) else { return };
         evidence.unverified.retain(|broker| state.elr.contains(broker));
         evidence.outdated.retain(|broker| state.elr.contains(broker));
+        evidence.newer_copies.retain(|copy| evidence.outdated.contains(&copy.broker));
         evidence.logs.retain(|log| {
             log.report.leader_epoch == state.leader_epoch && state.replicas.contains(&log.broker)
         });

@@ -53,7 +53,7 @@ pub use describe::{
 };
 pub use directory_generation::announce_directory_generation;
 pub use disks::DiskFault;
-pub use evidence::{AbsentCopy, ElectionEvidence, ReportedLog, UNCLEAN_START};
+pub use evidence::{AbsentCopy, ElectionEvidence, NewerCopy, ReportedLog, UNCLEAN_START};
 pub use features::{
     FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REDUNDANCY, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS,
     FORMAT_SECURITY, FORMAT_TIERING,

@@ -8,7 +8,7 @@
 use super::absent_copies::plan_directory_change;
 use super::changes::{BrokerAvailability, DRAINED_SETTING};
 use super::election::BrokerDataLoss;
-use super::log_ends::{mark_unverified, protect_outdated_logs};
+use super::log_ends::{end_rollback, mark_unverified, protect_outdated_logs};
 use super::{Controller, Plan, PlanContext};
 use crate::ids::{BrokerEpoch, BrokerId, ProducerId};
 use crate::metadata::UNCLEAN_START;
@@ -192,14 +192,21 @@ impl Controller {
             ));
         }
         let is_unclean_start = request.features.iter().any(|range| range.name == UNCLEAN_START);
+        let new = registration.registration(self.next_broker_epoch(), BrokerState::Fenced);
         if is_unclean_start || data_loss.is_some() {
-            let new = registration.registration(self.next_broker_epoch(), BrokerState::Fenced);
             let is_outdated = self.latest.is_rollback(*id, &new);
-            records.extend(mark_unverified(&self.latest.replayed(records.iter()), *id, is_outdated));
+            let replaced = self.latest.current_copy(*id);
+            records.extend(mark_unverified(
+                &self.latest.replayed(records.iter()),
+                *id,
+                is_outdated,
+                replaced.as_ref(),
+            ));
             if is_outdated {
                 records.extend(protect_outdated_logs(&self.latest.replayed(records.iter()), *id));
             }
         }
+        records.extend(end_rollback(&self.latest.replayed(records.iter()), *id, &new));
     }
 
     /// Whether `registration` may be a delayed request from an earlier process of the broker. Accepting such a

@@ -8,7 +8,7 @@
 //! The wait for offline replicas ends after `highwater.election.wait.ms`, or when an operator requests an unclean
 //! election. The brokers measure that time, so a change of controller does not restart it.
 //! If the eligible replicas are known to be rolled back, the time limit applies only where unclean elections are
-//! allowed. A rolled-back sole replica leads only after an unclean election.
+//! allowed. A rolled-back sole replica leads only after an unclean election, unless its newer directory returns.
 
 use super::election::ElectionMode;
 use crate::guard;

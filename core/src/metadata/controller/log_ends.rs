@@ -7,9 +7,10 @@ use super::{Controller, Plan, PlanContext};
 use crate::cluster_control::{ControlOperation, ControlTarget};
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, PartitionIndex, TopicPartition};
+use crate::metadata::evidence::NewerCopy;
 use crate::metadata::peer::{BrokerRejection, LogEndReport};
 use crate::metadata::records::topic_partition;
-use crate::metadata::{MetadataImage, PartitionState, Record, ReportedLog};
+use crate::metadata::{BrokerRegistration, MetadataImage, PartitionState, Record, ReportedLog};
 use crate::replica::LogSummary;
 use crate::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
@@ -71,7 +72,13 @@ impl Controller {
 
 /// Returns the records that mark `broker` as unverified, and possibly as outdated, in every ELR of `image` that
 /// contains it. A sole replica is marked only if it is outdated, because there is nothing to compare it with.
-pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId, is_outdated: bool) -> Vec<Record> {
+/// `replaced` describes the directory that an outdated one has replaced.
+pub(super) fn mark_unverified(
+    image: &MetadataImage,
+    broker: BrokerId,
+    is_outdated: bool,
+    replaced: Option<&NewerCopy>,
+) -> Vec<Record> {
     let mut records = Vec::new();
     for topic in image.topics() {
         for (index, state) in topic.partitions.iter() {
@@ -85,9 +92,30 @@ pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId, is_outdat
             if becomes_unverified || becomes_outdated {
                 let mut evidence = image.election_evidence(partition);
                 evidence.unverified.extend(becomes_unverified.then_some(broker));
-                evidence.outdated.extend(becomes_outdated.then_some(broker));
+                if becomes_outdated {
+                    evidence.outdated.push(broker);
+                    evidence.newer_copies.extend(replaced.cloned());
+                }
                 records.push(Record::ElectionEvidence { partition, evidence });
             }
+        }
+    }
+    records
+}
+
+/// Returns the records that end a rollback in the partitions whose newer directory the `new` process of `broker` runs on.
+/// The broker has neither led nor followed these partitions meanwhile, or it would have left their ELRs.
+pub(super) fn end_rollback(image: &MetadataImage, broker: BrokerId, new: &BrokerRegistration) -> Vec<Record> {
+    let mut records = Vec::new();
+    for (partition, state) in image.leaderless_partitions() {
+        let mut evidence = image.election_evidence(partition);
+        if evidence.newer_copies.iter().any(|copy| copy.broker == broker && copy.has_returned(new)) {
+            evidence.outdated.retain(|id| *id != broker);
+            evidence.newer_copies.retain(|copy| copy.broker != broker);
+            if state.replicas.len() == 1 {
+                evidence.unverified.clear();
+            }
+            records.push(Record::ElectionEvidence { partition, evidence });
         }
     }
     records

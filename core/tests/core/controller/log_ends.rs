@@ -7,7 +7,8 @@ use highwater_core::ids::{DirectoryId, TopicPartition};
 use highwater_core::metadata::peer::{BrokerRejection, BrokerRequest, BrokerRequestBody, LogEndReport};
 use highwater_core::metadata::strays::{LogProvenance, StrayVerdict};
 use highwater_core::metadata::{
-    DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, announce_directory_generation, preview_elections,
+    DiskFault, ElectionEvidence, NewerCopy, ReportedLog, UNCLEAN_START, announce_directory_generation,
+    preview_elections,
 };
 use highwater_core::registration::incarnation;
 use highwater_core::replica::{EpochStart, LogSummary};
@@ -448,6 +449,36 @@ fn a_rolled_back_sole_replica_leads_only_after_an_unclean_election() {
 }
 
 #[test]
+fn a_rollback_ends_only_when_the_newer_directory_returns() {
+    let mut cluster = ClusterHarness::new(2, &[]);
+    cluster.harness.create_one(assigned("t", &[(0, &[1])]));
+    let older_epoch = cluster.epoch(1);
+    cluster.register(1, 2, PreviousShutdown::Clean, false).unwrap();
+    cluster.send_heartbeat(1).unwrap();
+    let (newer_epoch, running) =
+        (cluster.epoch(1), cluster.harness.image().broker(BrokerId(1)).unwrap().incarnation);
+    let plan = cluster.harness.controller.plan_directory_generation(BrokerId(1), running, 5);
+    cluster.harness.commit(plan);
+
+    let directories = [
+        (Some(older_epoch), None, None),
+        (Some(newer_epoch), Some(4), None),
+        (None, Some(5), None),
+        (Some(newer_epoch), None, Some(1)),
+    ];
+    for ((epoch, generation, leader), process) in directories.into_iter().zip(3..) {
+        let mut attempt = cluster.registration(1, process, PreviousShutdown::Unclean);
+        attempt.incarnation = incarnation(epoch, [process; 8]);
+        attempt.request.features.extend(generation.map(announce_directory_generation));
+        let plan =
+            cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
+        cluster.harness.commit(plan).unwrap();
+        cluster.send_heartbeat(1).unwrap();
+        assert_eq!(cluster.leader(), leader, "{epoch:?}, generation {generation:?}");
+    }
+}
+
+#[test]
 fn a_sole_replica_waits_only_if_its_directory_has_an_older_generation() {
     for (generation, leader) in [(Some(4), None), (Some(5), Some(1)), (Some(6), Some(1)), (None, Some(1))] {
         let mut cluster = ClusterHarness::new(2, &[]);
@@ -515,10 +546,16 @@ fn the_encodings_of_reports_and_evidence_are_pinned() {
         absent_copy: None,
         outdated: vec![BrokerId(1)],
         unclean_epoch: Some(LeaderEpoch(2)),
+        newer_copies: vec![NewerCopy {
+            broker: BrokerId(1),
+            broker_epochs: BrokerEpoch(5)..=BrokerEpoch(6),
+            generation: 3,
+        }],
     };
     let record = Record::ElectionEvidence { partition: PARTITION, evidence };
     assert_eq!(
         record.encode(),
-        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0, 1, 2, 1, 4]].concat()
+        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0, 1, 2, 1, 4, 1, 2, 10, 12, 3]]
+            .concat()
     );
 }

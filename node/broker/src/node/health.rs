@@ -66,7 +66,7 @@ impl Node {
         (offline > 0).then(|| {
             let problem = format!("a disk error or damage has taken {offline} of its replicas offline");
             let remedy = "The node's log names the cause. If the disk is full, free space. After a failed write or \
-                          sync, repair the disk and restart the node.";
+                          sync, repair the disk and restart the node. For a damaged log, see docs/disk-faults.md.";
             NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy)
         })
     }
@@ -120,9 +120,8 @@ impl Node {
                 "it has run on an older copy of its data directory, so {sole_replicas} of its partitions, which \
                  have no other replica, stay without a leader"
             );
-            let remedy = "If the newer directory still exists, make sure that the node runs on it. This finding remains until \
-                          an election: `highwater cluster elect --all --unclean` shows where each log ends, and --execute \
-                          continues from there.";
+            let remedy = "If the newer directory still exists, restart the node on it. Otherwise, `highwater cluster \
+                          elect --all --unclean` shows where each log ends, and --execute continues from there.";
             return Some(NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy));
         }
         (!awaited.is_empty()).then(|| {
