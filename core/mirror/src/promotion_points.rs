@@ -101,6 +101,13 @@ impl PromotionPoints {
             return Some(MirrorFinding::for_topic(FindingVerdict::Note, topic, text));
         }
         let is_recreated = source.id != copy.origin.source_id && copy.origin.source_id != TopicId::ZERO;
+        // A failover may follow a crash in which the source has lost its tail, but a promotion compared both ends.
+        let mut ends = source.partitions.iter().zip(&copy.origin.ends);
+        if !is_recreated
+            && let Some(partition) = ends.position(|(current, end)| current.high_watermark < *end)
+        {
+            return Some(shorter_source_finding(mirror, topic, partition));
+        }
         let (partition, end) = source.partitions.iter().enumerate().find_map(|(index, current)| {
             let end = if is_recreated { Some(Offset::ZERO) } else { copy.end(index) };
             (current.high_watermark > end.unwrap_or(Offset::ZERO)).then_some((index, end))
@@ -151,6 +158,18 @@ impl PromotionPoints {
             String::from_iter(points)
         ))
     }
+}
+
+/// Reports a promoted topic whose `partition` ends earlier at the source than it did at the promotion. The source is then
+/// another copy of that cluster or was rolled back, and may have other records at the same offsets.
+fn shorter_source_finding(mirror: &str, topic: &str, partition: usize) -> MirrorFinding {
+    let text = format!(
+        "partition {partition} ends earlier at the source than it did at the promotion, so this copy may come from a \
+         clone of the source, or the source was rolled back. To keep this copy, run `highwater mirror create {mirror} \
+         --exclude-topics {topic}`. {}",
+        recopy_advice(mirror, topic)
+    );
+    MirrorFinding::for_topic(FindingVerdict::Differs, topic, text)
 }
 
 /// Whether the mirror has found a conflict with the name `topic`, or cannot rule one out.
@@ -270,4 +289,37 @@ pub fn recopy_advice(mirror: &str, topic: &str) -> String {
          discards this copy and all records written to it, and the topic is copied \
          again if `highwater mirror create {mirror} --topics` selects it. {ONLY_COPY_WARNING}"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::promotion::SourceEnd;
+    use highwater_core::ids::LeaderEpoch;
+
+    #[test]
+    fn a_source_must_end_exactly_at_the_promotion_point() {
+        let id = TopicId([1; 16]);
+        let origin = MigratedTopic {
+            cluster_id: "source".to_owned(),
+            source_id: id,
+            ends: vec![Offset(40)],
+            failover_ends: Vec::new(),
+        };
+        let points = PromotionPoints(SortedMap::from_iter([(
+            "orders".to_owned(),
+            WritableTopic { origin, partitions: 1 },
+        )]));
+        let verdict_at = |end| {
+            let end = SourceEnd {
+                leader_epoch: LeaderEpoch(0),
+                high_watermark: Offset(end),
+                last_stable_offset: Offset(end),
+            };
+            let source = SourceEnds { id, partitions: vec![end] };
+            points.late_write_finding("old", "orders", &source).map(|finding| finding.verdict)
+        };
+        let differs = Some(FindingVerdict::Differs);
+        assert_eq!([35, 40, 45].map(verdict_at), [differs, None, differs]);
+    }
 }
