@@ -1,7 +1,7 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
-use super::acl_overlap::{enclosing, may_share_requests, shares_user};
+use super::acl_overlap::{enclosing, may_share_requests, narrower_by_name, shares_user};
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use super::format_name_list;
@@ -18,6 +18,13 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 /// Compiles the pattern of an exclusion, which `mirror create` has validated. Returns `None` if it is empty.
 pub(crate) fn compile_exclusion(text: &str) -> Option<Pattern> {
     if text.is_empty() { None } else { Pattern::compile(text, PatternLimits::FILTER).ok() }
+}
+
+/// Whether both ACLs are grants, and `grant` allows every request that `part` allows.
+fn is_part_of_grant(part: &Acl, grant: &Acl) -> bool {
+    [part, grant].iter().all(|acl| acl.permission == Permission::Allow)
+        && narrower_by_name(grant, part) == Some(part)
+        && grant.includes(part)
 }
 
 impl SyncDraft<'_> {
@@ -318,7 +325,12 @@ impl SyncDraft<'_> {
     /// Plans to remember the grants that both clusters have although no mirror copied them, so that a revocation at the
     /// source needs a decision. In a failback and on a standby, `failback_finding` asks for it without an entry.
     /// An ACL that another source records always gets an entry, so that the other source's mirrors do not remove it.
-    pub(super) fn track_common_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
+    pub(super) fn track_common_acls(
+        &mut self,
+        source_acls: &SortedSet<Acl>,
+        withheld: &[&Acl],
+        topics: &TargetTopics,
+    ) {
         let image = self.image().clone();
         if !image.supports_redundancy() || self.mirror.is_paused {
             return;
@@ -330,7 +342,10 @@ impl SyncDraft<'_> {
                 continue;
             }
             let is_recorded = self.copied_rules.contains(&rule);
-            let is_common = source_acls.contains(acl) || self.copied_by_siblings.contains(&rule);
+            // An operator may have set a part of a `withheld` grant.
+            let is_common = source_acls.contains(acl)
+                || self.copied_by_siblings.contains(&rule)
+                || withheld.iter().any(|grant| is_part_of_grant(acl, grant));
             let needs_entry = (needs_entries && acl.permission == Permission::Allow)
                 || topics.is_recorded_by_other_source(acl);
             let should_record = needs_entry
@@ -388,7 +403,9 @@ impl SyncDraft<'_> {
                     continue;
                 }
                 (CopiedRule::ReleasedAcl(acl), Some(acls))
-                    if !acls.contains(acl) && !catalog.excluded_acls.contains(acl) =>
+                    if !acls.contains(acl)
+                        && !catalog.excluded_acls.contains(acl)
+                        && !acls.iter().any(|grant| is_part_of_grant(acl, grant)) =>
                 {
                     (acl, "the source has removed it")
                 }

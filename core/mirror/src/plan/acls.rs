@@ -198,7 +198,8 @@ impl SyncDraft<'_> {
         let changes = guard.admit(self, new, removed);
         self.track_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes, excluded);
-        self.track_common_acls(source_acls, topics);
+        let withheld = Vec::from_iter(all_source_acls.iter().filter(|acl| !source_acls.contains(*acl)));
+        self.track_common_acls(source_acls, &withheld, topics);
         self.report_acl_effects(&desired, topics);
         self.report_untracked_acls(source_acls, excluded, topics, &access);
         self.report_target_only_acls(source_acls, topics, &access);

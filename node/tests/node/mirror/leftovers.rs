@@ -546,3 +546,18 @@ fn a_repeated_promotion_does_not_claim_a_fence_that_the_source_lacks() {
         new.assert_output("mirror promote old --fence", 1, "cannot fence topics that are already promoted");
     });
 }
+
+#[test]
+fn the_revocation_of_a_withheld_grant_needs_a_decision_about_its_replacement() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
+        create_with_grant(old, "write --topic a --prefix");
+        complete_stage(old, new, "a1");
+        old.run_ok("acl allow --user bob --operation read --topic *");
+        start_stage(old, new, "a2");
+        new.run_ok("acl allow --user bob --operation read --topic a2");
+        new.run_ok("mirror promote old --dry-run");
+        old.run_ok("acl remove --user bob");
+        new.assert_output("mirror promote old", 1, "the source has removed it: allow read on topic \"a2\"");
+    });
+}
