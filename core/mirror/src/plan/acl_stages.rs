@@ -342,10 +342,11 @@ impl SyncDraft<'_> {
                 continue;
             }
             let is_recorded = self.copied_rules.contains(&rule);
-            // An operator may have set a part of a `withheld` grant.
+            // An operator may have set a part of a `withheld` grant for the copied topics.
             let is_common = source_acls.contains(acl)
                 || self.copied_by_siblings.contains(&rule)
-                || withheld.iter().any(|grant| is_part_of_grant(acl, grant));
+                || (withheld.iter().any(|grant| is_part_of_grant(acl, grant))
+                    && self.needs_decision(acl, topics));
             let needs_entry = (needs_entries && acl.permission == Permission::Allow)
                 || topics.is_recorded_by_other_source(acl);
             let should_record = needs_entry
