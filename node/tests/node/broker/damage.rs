@@ -98,6 +98,7 @@ async fn assert_serves_intact_records(prepared: &PreparedDir, causes: [&str; 2])
 async fn assert_first_offline(prepared: &PreparedDir, cause: &str) {
     let before = std::fs::read(prepared.segment(0)).unwrap();
     let broker = prepared.serve().start();
+    broker.wait_for_log("ready listen=");
     let log = broker.log();
     let line = log
         .lines()
@@ -208,6 +209,7 @@ async fn a_corrupt_checkpoint_store_is_rebuilt() {
     corrupt_files(&store, &mut corrupted);
     assert!(corrupted > 0, "the checkpoint store has files");
     let broker = prepared.serve().start();
+    broker.wait_for_log("ready listen=");
     let log = broker.log();
     assert!(log.contains("the checkpoints were unreadable and are begun anew"), "{log}");
     assert_intact(&broker, 0).await;
