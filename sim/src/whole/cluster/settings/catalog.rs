@@ -183,11 +183,7 @@ pub(super) const SETTINGS: &[ModelledSetting] = &[
     ModelledSetting {
         counts_local_file: true,
         weaker: &[("highwater.tiering.delete.delay.ms", "0")],
-        ..number(
-            "highwater.tiering.delete.delay.ms",
-            DAY_MS,
-            Observer::Node(|node| Some(node.broker_config().tiering.delete_delay.as_millis() as i64)),
-        )
+        ..number("highwater.tiering.delete.delay.ms", DAY_MS, Observer::Node(delete_delay_ms))
     },
     // A broker's lease lasts a third of its own timeout, and must outlast the heartbeat interval of 300 ms.
     ModelledSetting {
@@ -302,6 +298,12 @@ fn transactional_id_expiration(partition: &Partition) -> Option<i64> {
         Some(coordinators.get::<TransactionCoordinator>()?.coordinator().config().id_expiration_ms)
     });
     expiration_ms.ok()?
+}
+
+/// Returns `None` for a node without an object store, which ignores the other nodes' delays.
+fn delete_delay_ms(node: &Node) -> Option<i64> {
+    let tiering = &node.broker_config().tiering;
+    tiering.store.as_ref().map(|_| tiering.delete_delay.as_millis() as i64)
 }
 
 /// Returns the session timeout of the active controller. Sessions follow the committed metadata, so this returns
