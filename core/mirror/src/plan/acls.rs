@@ -9,6 +9,7 @@
 
 use super::acl_access::AccessComparison;
 use super::acl_guard::AclGuard;
+use super::acl_overlap::shares_user;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
@@ -387,12 +388,18 @@ impl SyncDraft<'_> {
     ) -> SortedSet<Acl> {
         let image = self.image().clone();
         let is_known = |acl: &Acl| image.security().acls.contains(acl) || self.was_copied(acl);
-        // If this is the first copy of the allow ACLs, the deny ACLs are assumed to be as old as they are.
-        let is_first_copy = !self
-            .copied_rules
-            .difference(&self.inherited_rules)
-            .any(|rule| matches!(rule, CopiedRule::Acl(_)))
-            && source_acls.iter().any(|acl| acl.permission == Permission::Allow && !is_known(acl));
+        // If this is the first copy of the allow ACLs, the deny ACLs are assumed to be as old as they are. A mirror that
+        // has inherited all of its ACLs makes no first copy, except for the users whose grants are new.
+        let is_acl = |rule: &CopiedRule| matches!(rule, CopiedRule::Acl(_));
+        let has_own_copies = self.copied_rules.difference(&self.inherited_rules).any(is_acl);
+        let has_inherited_copies = self.copied_rules.iter().any(is_acl);
+        let new_grants = Vec::from_iter(
+            source_acls.iter().filter(|acl| acl.permission == Permission::Allow && !is_known(acl)),
+        );
+        let is_first_copy = |denial: &Acl| {
+            !has_own_copies
+                && new_grants.iter().any(|grant| !has_inherited_copies || shares_user(grant, denial))
+        };
         let (mut desired, mut findings) = (SortedSet::new(), Vec::new());
         let exclusions = self.exclusions_of_other_stages();
         for acl in source_acls {
@@ -402,7 +409,7 @@ impl SyncDraft<'_> {
                 desired.insert(acl.clone());
                 continue;
             }
-            let (parts, finding) = self.evaluate_denial(acl, topics, consumers, is_first_copy);
+            let (parts, finding) = self.evaluate_denial(acl, topics, consumers, is_first_copy(acl));
             desired.extend(parts);
             findings.extend(finding.map(|finding| {
                 let is_mere_note = finding.verdict == FindingVerdict::Note && finding.decision().is_none();

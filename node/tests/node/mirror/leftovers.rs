@@ -561,3 +561,21 @@ fn the_revocation_of_a_withheld_grant_needs_a_decision_about_its_replacement() {
         new.assert_output("mirror promote old", 1, "the source has removed it: allow read on topic \"a2\"");
     });
 }
+
+#[test]
+fn a_second_attempt_does_not_copy_a_late_block_together_with_another_users_grant() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
+        create_with_grant(old, "write --topic a1");
+        start_stage(old, new, "a1");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        start_stage(old, new, "a1");
+        // The pause makes both changes arrive in one round.
+        new.run_ok("mirror pause old");
+        old.run_ok("acl allow --user bob --operation read --topic a1");
+        old.run_ok("acl deny --user app --operation write --topic a1");
+        new.run_ok("mirror resume old");
+        let acls = new.until("acl list", "User:bob");
+        assert!(!acls.contains("deny"), "{acls}");
+    });
+}
