@@ -101,7 +101,9 @@ fn find_wrong_warning(node: &Node, model: &NodeModel<'_>, files: &ProcessFiles) 
     SETTINGS.iter().find_map(|setting| {
         let local = setting.value_in_file(node.static_config());
         let agreed = model.agreed_value(setting);
-        let should_warn = local != agreed && !dynamic_defaults.contains_key(setting.name);
+        let lacks_store =
+            setting.name.starts_with("highwater.tiering.") && node.broker_config().tiering.store.is_none();
+        let should_warn = local != agreed && !lacks_store && !dynamic_defaults.contains_key(setting.name);
         let warning = warnings.iter().find(|warning| warning.name == setting.name);
         let is_correct = warning.map_or(!should_warn, |warning| {
             let cause =
