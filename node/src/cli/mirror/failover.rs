@@ -107,7 +107,7 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     }
     found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())?;
-    findings::check_has_topics(&status.name, status.topics.len())
+    findings::check_has_topics(&status.name, status.topics.len(), &before.findings())
 }
 
 /// Names the records that the copy had, but has lost. `Loss` counts only those that it never received.

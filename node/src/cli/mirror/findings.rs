@@ -62,9 +62,13 @@ pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
     ))
 }
 
-/// Fails a promotion or failover of a mirror without topics, which leaves nothing writable.
-pub(super) fn check_has_topics(mirror: &str, topic_count: usize) -> Result<(), CliError> {
-    if topic_count > 0 {
+/// Fails a promotion or failover of a mirror without topics, unless an earlier mirror has made selected ones writable.
+pub(super) fn check_has_topics(
+    mirror: &str,
+    topic_count: usize,
+    findings: &[MirrorFinding],
+) -> Result<(), CliError> {
+    if topic_count > 0 || findings.iter().any(MirrorFinding::is_moved_earlier) {
         return Ok(());
     }
     Err(CliError::new(format!(

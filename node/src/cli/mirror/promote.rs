@@ -104,7 +104,7 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     let copies = Vec::from_iter(status.copies());
     check_earlier_topics(&status, &copies, &findings, "would be")?;
     check_retry(copies.is_empty(), &findings)?;
-    findings::check_has_topics(&scope.mirror, status.topics.len())
+    findings::check_has_topics(&scope.mirror, status.topics.len(), &findings)
 }
 
 /// Returns the status, once the mirror has had the chance to create the copies that the command needs.
@@ -182,7 +182,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         })
     };
     let outcome = outcome.and_then(|()| check_retry(is_repeated, &findings));
-    let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, promoted.len()));
+    let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, promoted.len(), &findings));
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
         let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));

@@ -521,6 +521,16 @@ fn a_mirror_without_copies_is_not_promoted_and_survives_a_preview_of_its_deletio
 }
 
 #[test]
+fn promote_succeeds_if_an_earlier_mirror_has_promoted_the_selected_topic() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        complete_stage(old, new, "orders");
+        new.run_ok(&format!("mirror create again --from {} --topics orders", old.address));
+        new.assert_output("mirror promote again", 0, "an earlier mirror has moved it here");
+    });
+}
+
+#[test]
 fn the_next_mirror_asks_about_a_revoked_grant_while_the_first_still_exists() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --group *");
