@@ -194,7 +194,9 @@ pub(super) fn finish(drill: &mut Drill) -> DrillResult {
                 &format!("mirror promote {name} --timeout 4s --json --accept acls,offsets,schemas,gaps"),
             ));
             // No command copies records that reached the source after the promotion.
-            if output.is_ok() || output.combined().contains("the clusters differ") {
+            let has_late_records = output.combined().contains("the clusters differ");
+            let has_no_topics = output.combined().contains("because the mirror has none");
+            if output.is_ok() || has_late_records || has_no_topics {
                 return Ok(output);
             }
             follow_advice(drill, name, &output.combined());
