@@ -141,48 +141,58 @@ fn earlier_fences_note(before: &MirrorStatus) -> Option<MirrorFinding> {
 }
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
-    let (promoted, is_repeated, with_gaps, findings, outcome) = args.connect.run(|client| async move {
-        let before = status_before(&client, scope).await?;
-        let promoted = attempts(&client, args, scope, &before).await?;
-        let promoted_before =
-            before.topics.iter().filter(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
-        let is_repeated = promoted_before.count() == promoted.len();
-        // An attempt that promotes has just compared both clusters.
-        let after = if is_repeated {
-            controller::compared(&client, "promote", scope).await
-        } else {
-            controller::status(&client, "promote", scope).await
-        };
-        let mut findings = after.map(|after| after.findings()).unwrap_or_else(|error| {
-            vec![MirrorFinding::new(
-                FindingVerdict::Unknown,
-                format!("What the controller has found cannot be shown: {error}"),
-            )]
-        });
-        findings.extend(registry_notes(&before.mirror));
-        if args.fence && !is_repeated && scope.topics.is_empty() {
-            findings.extend(earlier_fences_note(&before));
-        }
-        let outcome = check_outcome(args, &before, &promoted, &findings);
-        let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::after_promotion));
-        let keeps_longer = before.mirror.has_local_retention;
-        let has_gap = |it: &PartitionStatus| {
-            it.report
-                .as_ref()
-                .is_some_and(|report| report.missed > 0 || (keeps_longer && report.has_later_start()))
-        };
-        let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
-        let with_gaps =
-            Vec::from_iter(with_gaps.map(|topic| topic.name).chain(before.details.topics_with_gaps));
-        Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics), outcome))
-    })?;
+    let (promoted, topic_count, is_repeated, with_gaps, findings, outcome) =
+        args.connect.run(|client| async move {
+            let before = status_before(&client, scope).await?;
+            let promoted = attempts(&client, args, scope, &before).await?;
+            let promoted_before =
+                before.topics.iter().filter(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
+            let is_repeated = promoted_before.count() == promoted.len();
+            // An attempt that promotes has just compared both clusters.
+            let after = if is_repeated {
+                controller::compared(&client, "promote", scope).await
+            } else {
+                controller::status(&client, "promote", scope).await
+            };
+            let mut findings = after.map(|after| after.findings()).unwrap_or_else(|error| {
+                vec![MirrorFinding::new(
+                    FindingVerdict::Unknown,
+                    format!("What the controller has found cannot be shown: {error}"),
+                )]
+            });
+            findings.extend(registry_notes(&before.mirror));
+            if args.fence && !is_repeated && scope.topics.is_empty() {
+                findings.extend(earlier_fences_note(&before));
+            }
+            // Topics that have failed over are writable too, and the command may have created its first copies.
+            let topic_count = before.topics.len().max(promoted.len());
+            let outcome = check_outcome(args, &before, &promoted, &findings);
+            let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::after_promotion));
+            let keeps_longer = before.mirror.has_local_retention;
+            let has_gap = |it: &PartitionStatus| {
+                it.report
+                    .as_ref()
+                    .is_some_and(|report| report.missed > 0 || (keeps_longer && report.has_later_start()))
+            };
+            let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
+            let with_gaps =
+                Vec::from_iter(with_gaps.map(|topic| topic.name).chain(before.details.topics_with_gaps));
+            Ok((
+                promoted,
+                topic_count,
+                is_repeated,
+                with_gaps,
+                findings::within(&findings, &scope.topics),
+                outcome,
+            ))
+        })?;
     let differs = |topic: &str| {
         findings.iter().any(|it| {
             it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
         })
     };
     let outcome = outcome.and_then(|()| check_retry(is_repeated, &findings));
-    let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, promoted.len(), &findings));
+    let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, topic_count, &findings));
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
         let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));

@@ -521,6 +521,16 @@ fn a_mirror_without_copies_is_not_promoted_and_survives_a_preview_of_its_deletio
 }
 
 #[test]
+fn promote_succeeds_if_all_topics_have_failed_over() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror failover old");
+        new.assert_output("mirror promote old", 0, "no topic to promote");
+    });
+}
+
+#[test]
 fn promote_succeeds_if_an_earlier_mirror_has_promoted_the_selected_topic() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
