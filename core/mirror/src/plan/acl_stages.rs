@@ -117,7 +117,7 @@ impl SyncDraft<'_> {
         let reopens_topic = |revoked: &Acl| {
             let origins = [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Unrelated];
             let covered = origins.into_iter().flat_map(|origin| topics.covered_by(revoked, origin));
-            // The topic of a later stage is not known yet, so the ACLs' own names stand in for it.
+            // The topic of a later stage is not known yet, so the ACLs' resource names serve as its name.
             let later = [&*revoked.name, &*grant.name].into_iter().filter(|name| {
                 *name != WILDCARD && revoked.covers_name(name) && self.image().topic(name).is_none()
             });
@@ -349,10 +349,8 @@ impl SyncDraft<'_> {
                     && self.needs_decision(acl, topics));
             let needs_entry = (needs_entries && acl.permission == Permission::Allow)
                 || topics.is_recorded_by_other_source(acl);
-            let should_record = needs_entry
-                && (is_recorded || is_common)
-                && !self.was_copied(acl)
-                && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()));
+            let should_record =
+                needs_entry && (is_recorded || is_common) && !self.was_copied_from_source(acl);
             if should_record != is_recorded {
                 self.records.push(self.rule_record(rule, should_record));
             }
@@ -467,7 +465,7 @@ impl SyncDraft<'_> {
                 continue;
             }
             if acl.resource_type == ResourceType::Topic {
-                // The mirror that has promoted the topics may have no promotion left in which to ask.
+                // The mirror that has promoted the topics may have no further promotion that could require the decision.
                 let covers = |origin| !topics.covered_by(acl, origin).is_empty();
                 if covers(TopicOrigin::Promoted) && !covers(TopicOrigin::Copied) {
                     self.findings.extend(self.sibling_grant_finding(acl, topics));
