@@ -73,6 +73,16 @@ impl ClusterHarness {
         self.harness.commit(plan).unwrap();
     }
 
+    /// Starts a new `process` of broker 1, whose data directory has the given broker epoch and generation.
+    fn start_on_directory(&mut self, process: u8, epoch: Option<BrokerEpoch>, generation: Option<u64>) {
+        let mut attempt = self.registration(1, process, PreviousShutdown::Unclean);
+        attempt.incarnation = incarnation(epoch, [process; 8]);
+        attempt.request.features.extend(generation.map(announce_directory_generation));
+        let plan = self.harness.controller.plan_register_broker(self.harness.context(), &attempt, false);
+        self.harness.commit(plan).unwrap();
+        self.send_heartbeat(1).unwrap();
+    }
+
     fn leader(&self) -> Option<i32> {
         self.state().leader.map(|leader| leader.0)
     }
@@ -425,11 +435,7 @@ fn roll_back_broker_1(replicas: &[i32]) -> ClusterHarness {
     let first_epoch = cluster.epoch(1);
     cluster.register(1, 2, PreviousShutdown::Clean, false).unwrap();
     cluster.send_heartbeat(1).unwrap();
-    let mut attempt = cluster.registration(1, 3, PreviousShutdown::Unclean);
-    attempt.incarnation = incarnation(Some(first_epoch), [3; 8]);
-    let plan = cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
-    cluster.harness.commit(plan).unwrap();
-    cluster.send_heartbeat(1).unwrap();
+    cluster.start_on_directory(3, Some(first_epoch), None);
     cluster
 }
 
@@ -467,13 +473,7 @@ fn a_rollback_ends_only_when_the_newer_directory_returns() {
         (Some(newer_epoch), None, Some(1)),
     ];
     for ((epoch, generation, leader), process) in directories.into_iter().zip(3..) {
-        let mut attempt = cluster.registration(1, process, PreviousShutdown::Unclean);
-        attempt.incarnation = incarnation(epoch, [process; 8]);
-        attempt.request.features.extend(generation.map(announce_directory_generation));
-        let plan =
-            cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
-        cluster.harness.commit(plan).unwrap();
-        cluster.send_heartbeat(1).unwrap();
+        cluster.start_on_directory(process, epoch, generation);
         assert_eq!(cluster.leader(), leader, "{epoch:?}, generation {generation:?}");
     }
 }
@@ -494,13 +494,7 @@ fn a_sole_replica_waits_only_if_its_directory_has_an_older_generation() {
             5
         );
 
-        let mut attempt = cluster.registration(1, 2, PreviousShutdown::Unclean);
-        attempt.incarnation = incarnation(Some(cluster.epoch(1)), [2; 8]);
-        attempt.request.features.extend(generation.map(announce_directory_generation));
-        let plan =
-            cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
-        cluster.harness.commit(plan).unwrap();
-        cluster.send_heartbeat(1).unwrap();
+        cluster.start_on_directory(2, Some(cluster.epoch(1)), generation);
         assert_eq!(cluster.leader(), leader, "{generation:?}");
     }
 }
