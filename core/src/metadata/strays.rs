@@ -220,8 +220,18 @@ pub struct StrayLog {
     /// The leader epoch of the last batch, or [`LeaderEpoch::NONE`] if the log is empty.
     pub last_epoch: LeaderEpoch,
     pub end: Offset,
+    /// The offset below which retention or a user has deleted the records, as far as the broker has persisted it.
+    pub start: Offset,
     pub bytes: u64,
     pub directory: String,
+}
+
+impl StrayLog {
+    /// Orders the copies of a partition by how much they know. Of two copies with the same last record, the one with
+    /// the higher start knows of a later deletion, which the other one would undo.
+    const fn recency(&self) -> (LeaderEpoch, Offset, Offset) {
+        (self.last_epoch, self.end, self.start)
+    }
 }
 
 /// The stray logs of one topic id on all brokers.
@@ -244,7 +254,7 @@ impl StrayTopic {
         }
         let mut topics = Vec::new();
         for (id, mut logs) in by_id {
-            logs.sort_by_key(|(broker, log)| (log.id.partition, Reverse((log.last_epoch, log.end)), *broker));
+            logs.sort_by_key(|(broker, log)| (log.id.partition, Reverse(log.recency()), *broker));
             for copies in
                 logs.chunk_by_mut(|(_, first), (_, second)| first.id.partition == second.id.partition)
             {
@@ -279,10 +289,7 @@ impl StrayTopic {
             let index = best.id.partition.partition;
             let mut brokers = Vec::from_iter(copies.iter().map(|(broker, _)| *broker));
             // Equal copies take turns, or one broker would lead every partition.
-            let tied = copies
-                .iter()
-                .take_while(|(_, log)| (log.last_epoch, log.end) == (best.last_epoch, best.end))
-                .count();
+            let tied = copies.iter().take_while(|(_, log)| log.recency() == best.recency()).count();
             let turn = usize::from(self.id.0[0]) + index.0.unsigned_abs() as usize;
             brokers[..tied].rotate_left(turn % tied);
             holders.insert(index, brokers);
@@ -398,12 +405,18 @@ mod tests {
 
     /// Returns the leader after the adoption of copies with these last epochs and ends, on brokers 1, 2 and so on.
     fn leader_of(index: i32, copies: &[(i32, i64)]) -> i32 {
+        let copies = Vec::from_iter(copies.iter().map(|&(epoch, end)| (epoch, 0..end)));
+        leader_of_ranges(index, &copies)
+    }
+
+    fn leader_of_ranges(index: i32, copies: &[(i32, Range<i64>)]) -> i32 {
         let partition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(index) };
-        let log = |&(epoch, end): &(i32, i64)| StrayLog {
+        let log = |(epoch, offsets): &(i32, Range<i64>)| StrayLog {
             id: StrayId { partition, copy: 1 },
             topic: None,
-            last_epoch: LeaderEpoch(epoch),
-            end: Offset(end),
+            last_epoch: LeaderEpoch(*epoch),
+            end: Offset(offsets.end),
+            start: Offset(offsets.start),
             bytes: 0,
             directory: String::new(),
         };
@@ -419,6 +432,13 @@ mod tests {
         for (second, epoch) in polls {
             let now = Instant::default() + Duration::from_secs(second);
             assert_eq!(watch.poll(now, epoch.map(LeaderEpoch), Duration::from_secs(1)), second == 13);
+        }
+    }
+
+    #[test]
+    fn a_copy_that_has_missed_a_deletion_does_not_lead() {
+        for index in 0..3 {
+            assert_eq!(leader_of_ranges(index, &[(3, 0..20), (3, 5..20), (3, 0..20)]), 2);
         }
     }
 

@@ -152,6 +152,7 @@ impl DataDir {
                 topic: description.topic.clone(),
                 last_epoch: description.last_epoch,
                 end: description.end,
+                start: description.recovery_point.map_or(Offset::ZERO, |point| point.log_start),
                 bytes: description.bytes,
                 directory: self.stray_dir(*id).display().to_string(),
             });
