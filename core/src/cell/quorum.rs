@@ -18,6 +18,7 @@
 //! - An unreadable committed record halts the node. A standby that skipped the record could later lead with
 //!   incomplete state (CQ-08).
 
+mod rollback;
 mod voters;
 
 use std::collections::VecDeque;
@@ -30,7 +31,7 @@ use crate::batch::{self, BatchBuilder, BatchError, Codec};
 use crate::guard;
 use crate::ids::{BrokerId, Offset, Token};
 use crate::machine::{Machine, Outbox};
-use crate::metadata::{CommittedMetadata, Controller, MetadataImage, Record, RecordError};
+use crate::metadata::{CommittedMetadata, Controller, DirectoryAge, MetadataImage, Record, RecordError};
 use crate::quorum::{
     Lineage, LogBatch, Quorum, QuorumEffect, QuorumEvent, QuorumInput, QuorumMessage, QuorumRole, SnapshotId,
     VoteRecord, VoterChangeError, VoterSet,
@@ -202,6 +203,8 @@ pub struct QuorumCell<T, V> {
     loaded_snapshot: Option<(SnapshotId, MetadataImage)>,
     /// The peers whose connection was reset and has not been re-established.
     reset_peers: SortedSet<BrokerId>,
+    /// The state in which this process has found its data directory, if the host has declared it.
+    directory_age: Option<DirectoryAge>,
     was_leader: bool,
     was_active: bool,
 }
@@ -222,6 +225,7 @@ impl<T, V> QuorumCell<T, V> {
             last_token: INTERNAL_TOKEN,
             loaded_snapshot: None,
             reset_peers: SortedSet::new(),
+            directory_age: None,
             was_leader: false,
             was_active: false,
         }
@@ -265,8 +269,11 @@ impl<T, V> QuorumCell<T, V> {
         log: &mut impl MetadataLog,
         input: QuorumInput,
     ) -> QuorumStepOutput<T, V> {
+        let checked = self.check_voter_directory(log, &input);
         self.handle_input(now, input);
-        self.execute_effects(now, log)
+        let mut output = self.execute_effects(now, log);
+        output.halt_on_error(checked);
+        output
     }
 
     /// Runs the due timers of the quorum's state machine, such as the election timeout, and executes the
@@ -444,7 +451,10 @@ impl<T, V> QuorumCell<T, V> {
         output: &mut QuorumStepOutput<T, V>,
     ) {
         match effect {
-            QuorumEffect::Send { to, message } => output.messages.push((to, message, Vec::new())),
+            QuorumEffect::Send { to, message } => {
+                let payload = self.payload_of(&message);
+                output.messages.push((to, message, payload));
+            }
             QuorumEffect::SendFetch { to, request, payload } => {
                 output.messages.push((to, QuorumMessage::Fetch(request), vec![payload]));
             }

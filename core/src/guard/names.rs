@@ -371,6 +371,8 @@ guards! {
     /// Checks that a candidate needs the votes of a majority, or of all voters while their directory ids are
     /// unknown.
     QuorumMajority,
+    /// Checks that a voter that has just started does not owe its majority to voters whose disks were rolled back.
+    QuorumVotersNotRolledBack,
     /// Ensures that a quorum leader that restarts does not resume leading in the same epoch (known bug CQ-02).
     QuorumNoResume,
     /// Checks that a quorum replica ignores announcements and fetch replies from the leader of an older epoch.

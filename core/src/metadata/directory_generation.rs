@@ -6,9 +6,11 @@
 
 use super::cow_map::CowMap;
 use super::image::MetadataImage;
-use super::records::{FeatureRange, Record};
+use super::records::{BrokerRegistration, FeatureRange, Record};
 use super::{Controller, Plan};
 use crate::ids::{BrokerEpoch, BrokerId};
+use crate::registration::persisted_epoch_of;
+use serde::{Deserialize, Serialize};
 
 const FEATURE_PREFIX: &str = "highwater.directory.generation=";
 
@@ -25,6 +27,22 @@ pub(super) fn announced_generation(features: &[FeatureRange]) -> Option<u64> {
     features.iter().find_map(|it| it.name.strip_prefix(FEATURE_PREFIX)?.parse().ok())
 }
 
+/// The state in which a process has found its data directory. Later releases may append fields.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DirectoryAge {
+    /// The id of the process, which encodes the broker epoch in the directory.
+    incarnation: [u8; 16],
+    /// `None` after a clean shutdown, or if the generation is unreadable.
+    generation: Option<u64>,
+}
+
+impl DirectoryAge {
+    /// Returns the age that a registration with this `incarnation` and these `features` announces.
+    pub fn announced(incarnation: [u8; 16], features: &[FeatureRange]) -> Self {
+        Self { incarnation, generation: announced_generation(features) }
+    }
+}
+
 impl MetadataImage {
     /// Returns the last generation that the registered process of `broker` has reported, or 0 if there is none.
     pub fn directory_generation(&self, broker: BrokerId) -> u64 {
@@ -34,10 +52,28 @@ impl MetadataImage {
         }
     }
 
-    /// Whether the `features` of a new process announce a lower generation than its predecessor has reported.
-    pub(super) fn has_older_generation(&self, broker: BrokerId, features: &[FeatureRange]) -> bool {
-        announced_generation(features)
-            .is_some_and(|generation| generation < self.directory_generation(broker))
+    /// Whether a new process of `broker` has started on a copy of its data directory that predates the broker's
+    /// last active registration or its last generation. A broker persists both before the controller relies on them, so
+    /// no crash explains an older one. A missing epoch proves nothing, because a power cut clears it.
+    pub fn is_older_directory(&self, broker: BrokerId, directory_id: [u8; 16], age: DirectoryAge) -> bool {
+        let is_restart = self.broker(broker).is_some_and(|before| {
+            before.directory_id == directory_id && before.incarnation != age.incarnation
+        });
+        let epochs = persisted_epoch_of(&age.incarnation).zip(self.last_active_epoch(broker));
+        let has_older_epoch =
+            epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0));
+        let has_older_generation =
+            age.generation.is_some_and(|generation| generation < self.directory_generation(broker));
+        is_restart && (has_older_epoch || has_older_generation)
+    }
+
+    /// Whether the registration `new` comes from [an older directory](Self::is_older_directory).
+    pub fn is_rollback(&self, broker: BrokerId, new: &BrokerRegistration) -> bool {
+        self.is_older_directory(
+            broker,
+            new.directory_id,
+            DirectoryAge::announced(new.incarnation, &new.features),
+        )
     }
 
     /// Returns the records that transform the generations in `before` into this image's.

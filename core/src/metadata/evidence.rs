@@ -138,20 +138,6 @@ impl MetadataImage {
         unverified
     }
 
-    /// Whether a new process of `broker` has started on a copy of its data directory that predates the broker's
-    /// last active registration or its last [generation](super::directory_generation). A broker persists both before
-    /// the controller relies on them, so no crash explains an older one. A missing epoch proves nothing, because a
-    /// power cut clears it.
-    pub fn is_rollback(&self, broker: BrokerId, new: &BrokerRegistration) -> bool {
-        let is_restart = self.broker(broker).is_some_and(|before| {
-            before.directory_id == new.directory_id && before.incarnation != new.incarnation
-        });
-        let epochs = persisted_epoch_of(&new.incarnation).zip(self.last_active_epoch(broker));
-        let has_older_epoch =
-            epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0));
-        is_restart && (has_older_epoch || self.has_older_generation(broker, &new.features))
-    }
-
     /// Describes the data directory of the registered process of `broker`, if that process has been active.
     pub(super) fn current_copy(&self, broker: BrokerId) -> Option<NewerCopy> {
         let broker_epochs = self.last_active_epoch(broker)?..=self.broker(broker)?.epoch;

@@ -51,7 +51,7 @@ pub use describe::{
     DescribeContext, MetadataLookup, describe_client_quotas, describe_cluster, describe_configs,
     describe_metadata, describe_partitions_page, list_config_resources,
 };
-pub use directory_generation::announce_directory_generation;
+pub use directory_generation::{DirectoryAge, announce_directory_generation};
 pub use disks::DiskFault;
 pub use evidence::{AbsentCopy, ElectionEvidence, NewerCopy, ReportedLog, UNCLEAN_START};
 pub use features::{

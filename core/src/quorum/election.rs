@@ -183,13 +183,15 @@ impl Quorum {
     /// Ends a pre-vote or election at its deadline. A pre-vote that has only waited for silent voters succeeds.
     /// Otherwise the next attempt starts after a short random delay, so that competing voters do not collide again.
     pub(super) fn handle_election_timeout(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
-        if let QuorumRole::Prospective(election) = &self.role
-            && Self::is_elected(self.voters(), election.granted.len())
-        {
-            if election.rejected.is_empty() {
-                return self.become_candidate(now, out);
+        if let QuorumRole::Prospective(election) = &self.role {
+            let election = election.clone();
+            self.track_postponed_election(&election, out);
+            if self.has_won_pre_vote(&election) {
+                if election.rejected.is_empty() {
+                    return self.become_candidate(now, out);
+                }
+                self.cautious_rounds_left = self.cautious_rounds_left.saturating_sub(1);
             }
-            self.cautious_rounds_left = self.cautious_rounds_left.saturating_sub(1);
         }
         let delay = self.random.duration_below(self.config.election_timeout / 4);
         self.role = self.leaderless_role(now.mono, delay);
@@ -331,11 +333,14 @@ impl Quorum {
         guard!(QuorumMajority, granted >= needed)
     }
 
+    fn has_won_pre_vote(&self, election: &ElectionState) -> bool {
+        Self::is_elected(self.voters(), election.granted.len()) && self.has_reliable_majority(election)
+    }
+
     pub(super) fn count_votes(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         match &self.role {
             QuorumRole::Prospective(election)
-                if Self::is_elected(self.voters(), election.granted.len())
-                    && !self.awaits_all_voters(election) =>
+                if self.has_won_pre_vote(election) && !self.awaits_all_voters(election) =>
             {
                 self.become_candidate(now, out);
             }
@@ -369,7 +374,7 @@ impl Quorum {
             records.push(ControlRecord::Voters(VoterSet::new(pinned)));
         }
         self.history_conflict = None;
-        self.cautious_rounds_left = 0;
+        self.record_known_leader();
         let (epoch, epoch_start) = (self.epoch(), self.log.end);
         self.role =
             QuorumRole::Leader(Box::new(QuorumLeaderState::new(epoch_start, granting.clone(), now.mono)));

@@ -5,6 +5,7 @@ use super::continuity::{HistoryConflict, ObservedFork};
 use super::control::LogBatch;
 use super::lineage::Lineage;
 use super::message::{FetchReply, FetchRequest, QuorumMessage, SnapshotChunk, SnapshotId};
+use super::rollback::PostponedElection;
 use super::voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
 use crate::batch::ValidBatch;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token};
@@ -93,7 +94,8 @@ pub enum QuorumInput {
         /// The replica that sent the message.
         from: ReplicaKey,
         message: QuorumMessage,
-        /// The record batches of a fetch reply, the bytes of a snapshot chunk, or the history of a fetch.
+        /// The record batches of a fetch reply, the bytes of a snapshot chunk, the history of a fetch, or the
+        /// directory age of a vote reply.
         payload: Bytes,
     },
     /// A connection to the peer has been established.
@@ -270,6 +272,8 @@ pub enum QuorumEvent {
         /// The epoch of the election.
         epoch: LeaderEpoch,
     },
+    /// This replica does not campaign, because its majority depends on a voter that was rolled back.
+    ElectionPostponed(PostponedElection),
     /// This replica won an election and is now the leader.
     Elected {
         /// The epoch that this replica now leads.

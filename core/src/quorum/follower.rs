@@ -136,7 +136,7 @@ impl Quorum {
         }
         self.leave_leadership("another replica leads", out);
         self.silent_leader = None;
-        self.cautious_rounds_left = 0;
+        self.record_known_leader();
         if epoch > self.epoch() {
             self.update_vote(VoteRecord { epoch, voted_for: None }, out);
         }

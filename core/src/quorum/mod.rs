@@ -26,7 +26,8 @@
 //! - A replica persists its epoch and vote before it sends any message. While a [`QuorumEffect::StoreVote`] is
 //!   in flight, all messages are deferred.
 //!
-//! These rules assume that voters keep their disks. [`continuity`] protects the other replicas if they do not.
+//! These rules assume that voters keep their disks. If they do not, [`rollback`] postpones the election where the
+//! metadata show it, and [`continuity`] protects the other replicas.
 //!
 //! A sole voter needs no election and does not persist votes, because its log proves its epoch. For that reason
 //! it serves only flushed records to other nodes.
@@ -48,6 +49,7 @@ mod message;
 mod random;
 mod reconfiguration;
 pub mod recovery_source;
+mod rollback;
 mod scan;
 mod superseding;
 mod voters;
@@ -69,6 +71,7 @@ pub use message::{
     BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, MESSAGE_VERSION, QuorumMessage,
     SnapshotChunk, SnapshotFetch, SnapshotId, VoteReply, VoteRequest,
 };
+pub use rollback::PostponedElection;
 pub use scan::{QuorumLogScan, QuorumLogScanError};
 pub use superseding::{recovery_epoch, recovery_slot};
 pub use voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
@@ -175,6 +178,11 @@ pub struct Quorum {
     /// The number of pre-votes in which this process still yields to a voter that rejects it. Zero once it has known a
     /// leader. See [`Self::awaits_all_voters`].
     cautious_rounds_left: u8,
+    /// Whether this process has followed a leader, or has been one.
+    has_known_leader: bool,
+    /// The voters that run on an older copy of their data directory. Empty once this process has known a leader.
+    rolled_back_voters: SortedSet<BrokerId>,
+    postponed_election: Option<PostponedElection>,
     /// The last time at which this replica was known to have all committed records. Initially the time at which
     /// the process started. It does not advance while the replica leads: `staleness` then uses the time at
     /// which a majority last fetched, and this field catches up to that time when the leadership ends.
@@ -240,6 +248,9 @@ impl Quorum {
             dead_peer: None,
             silent_leader: None,
             cautious_rounds_left: election::CAUTIOUS_ROUNDS,
+            has_known_leader: false,
+            rolled_back_voters: SortedSet::new(),
+            postponed_election: None,
             up_to_date_at: now.mono,
             can_skip_vote_file: false,
             pending_voter_change: None,

@@ -150,6 +150,9 @@ fn no_controller(node: &Node) -> Option<String> {
     if let Some(conflict) = node.controller().history_conflict() {
         return Some(conflict.to_string());
     }
+    if let Some(postponed) = node.controller().postponed_election() {
+        return Some(format!("no active controller is known: {postponed}"));
+    }
     let stale = node.controller().staleness();
     if stale.is_none() && node.controller().active_controller().is_some() {
         return None;

@@ -19,6 +19,11 @@ fn detects_broker_following_a_quorum_without_its_history() {
 }
 
 #[test]
+fn detects_rolled_back_voter_electing_a_lagging_one() {
+    found_by("QuorumVotersNotRolledBack", &scenario_plan("voter-rolled-back-past-a-restart"), &["O100"]);
+}
+
+#[test]
 fn detects_deletion_of_unexplained_logs() {
     found_by("LogRemovalExplained", &scenario_plan("stray-logs-adopted"), &["O101"]);
 }

@@ -123,6 +123,7 @@ fn log(event: &QuorumEvent) {
         QuorumEvent::Campaign { epoch } => {
             tracing::info!(epoch = epoch.0, "asking for votes to become the controller");
         }
+        QuorumEvent::ElectionPostponed(postponed) => tracing::error!("{postponed}"),
         QuorumEvent::Elected { epoch, granting } => {
             let votes: Vec<i32> = granting.iter().map(|id| id.0).collect();
             tracing::info!(epoch = epoch.0, ?votes, "elected as the controller");

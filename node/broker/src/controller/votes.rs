@@ -5,8 +5,8 @@ use super::{ControllerCell, StartingController};
 use highwater_core::config::ConfigMap;
 use highwater_core::health::VOTER_LAG_MAX;
 use highwater_core::ids::BrokerId;
-use highwater_core::metadata::{CommittedMetadata, Endpoint, Record};
-use highwater_core::quorum::{FetchReply, QuorumMessage, ReplicaKey, ReplicaStatus};
+use highwater_core::metadata::{CommittedMetadata, DirectoryAge, Endpoint, Record};
+use highwater_core::quorum::{FetchReply, PostponedElection, QuorumMessage, ReplicaKey, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
 use highwater_core::voters::{ControllerRegistration, Departures, ProposedVoterChange, VoterSettings};
 
@@ -26,9 +26,19 @@ impl StartingController {
             .cell
             .configure_voters(VoterSettings { static_config: static_config.clone(), registration });
     }
+
+    /// Sets the age that the node reports with its votes, so that a candidate can recognise a rollback.
+    pub(crate) const fn set_directory_age(&mut self, age: DirectoryAge) {
+        self.state.cell.set_directory_age(age);
+    }
 }
 
 impl ControllerCell {
+    /// Returns the reason why this node does not campaign, if its majority depends on a rolled-back voter.
+    pub fn postponed_election(&self) -> Option<PostponedElection> {
+        self.cell.lock().ok()?.cell.quorum().postponed_election().cloned()
+    }
+
     /// Returns the change of voters that is in progress or proposed, if this node is the active controller.
     pub fn proposed_voter_change(&self) -> Option<ProposedVoterChange> {
         let state = self.cell.lock().ok()?;

@@ -18,7 +18,7 @@ use highwater_core::config::{BrokerConfig, ConfigLayers, ConfigMap};
 use highwater_core::ids::{BrokerEpoch, DirectoryId, TopicId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{
-    BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
+    BrokerRegistrationAttempt, Controller, DirectoryAge, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
     announce_directory_generation, announce_settings, announce_topic_defaults,
 };
 use highwater_core::registration::{self, LifecycleConfig};
@@ -438,6 +438,7 @@ fn prepare_registration(
         features.push(FeatureRange { name: UNCLEAN_START.to_owned(), min: 0, max: 0 });
         features.extend(data_dir.read_generation().map(announce_directory_generation));
     }
+    starting_controller.set_directory_age(DirectoryAge::announced(incarnation, &features));
     let announced = RegisterBroker {
         directory_id: data_dir.directory_id().0,
         endpoints,

@@ -47,6 +47,11 @@ async fn log_while_waiting(node: &Node) -> Infallible {
                     "not ready: the controllers lack this node's metadata; `highwater health` shows what to do"
                 );
             }
+            None if node.controller().postponed_election().is_some() => {
+                tracing::error!(
+                    "not ready: another voter was rolled back; `highwater health` shows what to do"
+                );
+            }
             None if node.peers().foreign_cluster_id().is_some() => {
                 let (own, other) = (node.data_dir().cluster_id(), node.peers().foreign_cluster_id());
                 tracing::error!(

@@ -1,6 +1,7 @@
 //! Nodes that restart with a different configuration, or with a stale copy of their data directory.
 
 use super::Cluster;
+use crate::broker::harness::Broker;
 use crate::broker::harness::TEST_TIMEOUT;
 use crate::retry::{Retry, ensure};
 use std::process::Command;
@@ -93,4 +94,33 @@ fn a_killed_node_stays_eligible_but_not_with_a_copy_of_its_directory() {
     cluster.restart(2);
     cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
     assert_eq!(cluster.consume("t"), Vec::from_iter(0..20));
+}
+
+#[test]
+fn a_lagging_voter_does_not_form_a_quorum_with_a_rolled_back_one() {
+    let mut cluster = Cluster::start();
+    let (dir, copy) = (cluster.dir.path().join("2"), cluster.dir.path().join("copy"));
+    cluster.stop(2);
+    assert!(Command::new("cp").arg("-a").args([&dir, &copy]).status().expect("cp starts").success());
+    cluster.restart(2);
+    // Node 3 has applied the new registration of node 2 by the time it stops, because it replicates this topic.
+    cluster.run(&["topic", "create", "t", "--partitions", "3", "--replication-factor", "3"], "");
+    cluster.produce("t", 0..10);
+    cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
+    cluster.stop(3);
+    cluster.run(&["topic", "create", "newest", "--partitions", "1", "--replication-factor", "2"], "");
+    cluster.produce("newest", 0..10);
+    cluster.kill(1);
+    cluster.kill(2);
+    std::fs::remove_dir_all(&dir).expect("the path is writable");
+    std::fs::rename(&copy, &dir).expect("the path is writable");
+
+    for node in [2, 3] {
+        cluster.nodes[node - 1] = Some(cluster.serve(node).spawn());
+    }
+    cluster.wait_logged(3, "voter 2 runs on an older copy of its data directory");
+    cluster.restart(1);
+    cluster.nodes[1..].iter_mut().flatten().for_each(Broker::wait_ready);
+    cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
+    assert_eq!(cluster.consume("newest"), Vec::from_iter(0..10));
 }

@@ -42,6 +42,8 @@ pub enum RecoveryKind {
     RolledBackController,
     /// Rolled-back voters form a quorum with lagging ones, while the only voter with all metadata is down.
     RolledBackVoters,
+    /// The same, but the lagging voters' metadata prove the rollback, so they wait for the last voter.
+    RecognisedRollback,
     /// An operator removes a broker's metadata, to make it follow a controller that was rolled back.
     ForcedFollower,
     /// All nodes lose their metadata, and the operator adopts the brokers' logs.
@@ -57,12 +59,12 @@ pub enum RecoveryKind {
 }
 
 impl RecoveryKind {
-    /// The endings from which a run draws one. An ending that is listed twice is twice as likely.
+    /// The endings from which a run draws one.
     pub const DRAWN: &[Self] = &[
         Self::LostQuorum,
         Self::LaggingSurvivor,
         Self::DamagedSurvivor,
-        Self::DamagedSurvivor,
+        Self::RecognisedRollback,
         Self::InterruptedRecovery,
         Self::SupersededVoters,
         Self::SecondCluster,

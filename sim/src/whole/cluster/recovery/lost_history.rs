@@ -5,6 +5,7 @@ use super::dedicated_controller::CONTROLLER;
 use super::procedure::Recovery;
 use super::{ELECTION_MS, RecoveryRun, disk};
 use crate::whole::cluster::SimCluster;
+use crate::whole::machine::SimMachine;
 use highwater_core::health::FindingKind;
 use highwater_core::metadata::{ConfigResource, Plan, Record};
 use highwater_core::quorum::HistoryPoint;
@@ -100,6 +101,55 @@ impl RecoveryRun<'_> {
         self.start_survivor(&recovery).await?;
         self.complete_recovery(&recovery, ledger).await?;
         self.expect_records(&forgotten).await
+    }
+
+    /// Like [`Self::roll_back_voters`], but the voters restart after their snapshots, and the lagging voters know of
+    /// that. They must wait for the last voter, with whose return the cluster continues without a recovery.
+    pub(super) async fn roll_back_voters_past_a_restart(&mut self) -> Option<()> {
+        let ledger = self.prepare_voters(false).await?;
+        let index = self.pick_node();
+        let others = self.nodes_except(index);
+        let (lagging, rolled_back) = others.split_at(others.len() / 2);
+        let mut snapshots = Vec::new();
+        for other in rolled_back {
+            snapshots.push(self.cluster.machines[*other].snapshot_storage());
+            self.stop_or_kill(*other).await;
+            self.start_voters().await?;
+        }
+        self.await_until("L2", "all replicas are in sync, and all nodes have the same metadata", |cluster| {
+            cluster.is_in_sync() && cluster.has_equal_metadata()
+        })
+        .await?;
+        lagging.iter().for_each(|other| self.kill(*other));
+        let newest = self.create_ledger("newest", &[index]).await?;
+        self.suspend_oracles();
+        self.all_nodes().into_iter().for_each(|node| self.kill(node));
+        for (other, snapshot) in rolled_back.iter().zip(&snapshots) {
+            self.cluster.machines[*other].roll_back(snapshot);
+        }
+        for other in &others {
+            self.cluster.start(*other).await;
+        }
+        self.expect_throughout(
+            "O100",
+            "rolled-back voters elect no controller",
+            2 * ELECTION_MS,
+            |cluster| {
+                cluster
+                    .machines
+                    .iter()
+                    .filter_map(SimMachine::node)
+                    .all(|node| !node.controller().is_active())
+            },
+        )
+        .await?;
+        self.cluster.start(index).await;
+        self.await_until("L2", "all nodes are active, and all replicas are in sync", |cluster| {
+            (0..cluster.len()).all(|node| cluster.is_active_broker(node)) && cluster.is_in_sync()
+        })
+        .await?;
+        self.expect_records(&ledger).await?;
+        self.expect_records(&newest).await
     }
 
     /// Rolls the controller back past several elections, and removes the metadata with which a broker would have

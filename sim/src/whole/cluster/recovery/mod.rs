@@ -105,6 +105,7 @@ impl SimCluster {
                 run.lose_controller_history(ControllerLoss::RolledBack).await
             }
             RecoveryKind::RolledBackVoters => run.roll_back_voters().await,
+            RecoveryKind::RecognisedRollback => run.roll_back_voters_past_a_restart().await,
             RecoveryKind::ForcedFollower => run.force_broker_to_follow().await,
             RecoveryKind::AdoptedLogs => run.adopt_stray_logs().await,
             RecoveryKind::StaleRecovery => run.recover_from_stale_broker().await,
