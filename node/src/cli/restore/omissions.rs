@@ -28,7 +28,8 @@ fn format_flags(selection: &Selection, at: Timestamp) -> String {
     flags.join(" ")
 }
 
-/// Returns the time that advice names for a backup. Its exact time would skip the check for revoked access.
+/// Returns the time that advice names for a backup. Its exact time would omit the earlier records that were uploaded
+/// after the backup.
 const fn just_after(backup_time: Timestamp) -> Timestamp {
     Timestamp(backup_time.0.saturating_add(1))
 }

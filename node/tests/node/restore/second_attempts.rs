@@ -102,6 +102,28 @@ fn access_that_another_branch_revoked_is_named() {
 }
 
 #[test]
+fn the_exact_time_of_a_backup_does_not_undo_revocations_without_consent() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), &["user add bob", "acl allow -u bob -o read -t orders"]);
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let at = format!("--at @{}", fixture.wait_for_backup(&[("orders", 10)])["backup_timestamp"]);
+    fixture.run_all(&address(&old), &[PRODUCE, "user remove bob", "acl remove -t orders", "backup now"]);
+    old.kill();
+
+    let report = fixture.run_ok("", &format!("restore URL --dry-run {at}"));
+    assert_line(&report, &["the restore needs --allow-weaker-settings"]);
+    let new = fixture.idle_broker("new");
+    let restore = format!("restore URL --force {at}");
+    for reason in ["this grant returns", "the old password of bob works again"] {
+        fixture.assert_fails(&address(&new), &restore, reason);
+    }
+    fixture.run_ok(&address(&new), &format!("{restore} --allow-weaker-settings"));
+    assert_eq!(fixture.run_ok(&address(&new), "consume orders"), super::numbers(0..10));
+    assert_line(&fixture.run_ok(&address(&new), "acl list"), &["User:bob"]);
+}
+
+#[test]
 fn revoked_passwords_are_omitted_or_named() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");

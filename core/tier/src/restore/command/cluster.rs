@@ -14,7 +14,7 @@
 use super::target::IdentifiedCluster;
 use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
-    RestoreTarget, Selection, Verification,
+    RestoreTarget, Verification,
 };
 use crate::history::{self, RestoreReceipt};
 use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
@@ -98,7 +98,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             );
         }
         plan.acl_changes.omit_existing_users(&target.user_names().await);
-        let weaknesses = Vec::from_iter(self.find_revoked_access(&selection, &plan));
+        let weaknesses = Vec::from_iter(Self::find_revoked_access(&plan));
         self.validate(target, &plan, weaknesses).await?;
 
         if !is_owner && !self.params.force {
@@ -120,17 +120,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.commit(target, home, selection, plan).await
     }
 
-    /// Returns the revocations that later backups record and the restore would undo, unless the operator has chosen a
-    /// backup by its exact time.
-    pub(super) fn find_revoked_access(
-        &self,
-        selection: &Selection,
-        plan: &RestorePlan,
-    ) -> Option<RestoreError> {
-        let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
-        if is_exact_backup {
-            return None;
-        }
+    /// Returns the revocations that later backups record and the restore would undo. The exact time of a backup is no
+    /// exception: it selects records, and is no consent to wider access.
+    pub(super) fn find_revoked_access(plan: &RestorePlan) -> Option<RestoreError> {
         let changes = &plan.acl_changes;
         // An ACL on a topic that is not restored, such as a later copy, protects no restored record.
         let is_on_absent_topic = |acl: &&Acl| {

@@ -175,7 +175,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let verdict = self.check_dry_run(&selection.selected, &plan);
         let undoes_revocations = self.params.topic.is_none()
             && !self.params.allow_weaker_settings
-            && self.find_revoked_access(&selection, &plan).is_some();
+            && Self::find_revoked_access(&plan).is_some();
         Ok(DryRun { selection, plan, verdict, undoes_revocations })
     }
 

@@ -157,6 +157,9 @@ impl StoreRun<'_> {
         const NAME: &str = "abandoned";
         let bucket = self.bucket();
         let cluster_params = RestoreParams { at: Some(fork_time), force: true, ..RestoreParams::default() };
+        let is_revocation = |error: &RestoreError| matches!(error, RestoreError::RevokedAccess { .. });
+        self.expect_refusal(&bucket, cluster_params.clone(), &is_revocation).await?;
+        let cluster_params = RestoreParams { allow_weaker_settings: true, ..cluster_params };
         let plan = self.expect_restore(&RestoreJob::new(&bucket, cluster_params.clone())).await?.plan;
         self.expect_acls(LEDGER, &[allow(LEDGER, "ada")])?;
         let missing = plan.acl_changes.missing_denials;
