@@ -247,8 +247,8 @@ pub struct RestorePlan {
     pub transactional_ids: SortedMap<ProducerId, String>,
     /// Whether the original of a restored topic has records that its cluster could not upload.
     pub may_lack_latest_records: bool,
-    /// Whether the live original's offsets could not be queried, so that `uncopied` is unknown.
-    pub is_original_end_unknown: bool,
+    /// Why the live original's offsets could not be queried, in which case `uncopied` is unknown.
+    pub original_query_error: Option<command::LogQueryError>,
     /// The topics that have records in the store, but were created after their cluster's last backup.
     pub unsaved_topics: SortedSet<TopicId>,
     /// The offsets that the live original had when the restore began, and that the store lacks.

@@ -268,7 +268,7 @@ async fn finish(
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;
             leaders::wait_for_plan(client, &plan).await?;
             if omissions::lacks_requested_records(client, &selection, &plan).await {
-                return Err(CliError::new(if plan.is_original_end_unknown {
+                return Err(CliError::new(if plan.original_query_error.is_some() {
                     "the copy may be incomplete, because a partition of the original has no leader that responds\n  \
                      once it has one, repeat this command to compare them"
                 } else {

@@ -1,7 +1,6 @@
 //! Reports the records, subjects and ACLs that an operator may expect of a restore, and how to get them.
 
 use super::report::Outcome;
-use crate::cli::backup;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::REMOTE_STORAGE;
 use highwater_core::coordinator::schemas::HELPER_SUBJECT_PREFIX;
@@ -13,7 +12,9 @@ use highwater_operations::client::Client;
 use highwater_operations::offsets::{self, PartitionName};
 use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::names::topic_prefix;
-use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
+use highwater_tier::restore::command::{
+    LogQueryError, PartitionRange, RestoreParams, Selection, TopicPresence,
+};
 use highwater_tier::restore::{AclChanges, BranchAhead, ReplacedTopic, RestorePlan};
 
 const KEEP_RECORDS: &str = "--set retention.ms=-1 --set retention.bytes=-1";
@@ -276,10 +277,7 @@ pub(super) async fn lacks_requested_records(
     plan: &RestorePlan,
 ) -> bool {
     let Some(original) = &plan.restoration.protection.topic else { return false };
-    // If the user may see the original's status, only an unavailable leader can have prevented the comparison.
-    if plan.is_original_end_unknown
-        && backup::status(client, std::slice::from_ref(&original.name)).await.is_ok()
-    {
+    if plan.original_query_error == Some(LogQueryError::LeaderUnavailable) {
         return true;
     }
     let Some(point) = &selection.point else { return !plan.uncopied.is_empty() };
@@ -313,7 +311,7 @@ pub(super) fn note_on_ends(
             format_ranges(name, &plan.uncopied)
         ));
     }
-    if plan.is_original_end_unknown && !plan.may_lack_latest_records {
+    if plan.original_query_error.is_some() && !plan.may_lack_latest_records {
         return Some(format!(
             "Warning: the copy was not compared with the original, because this user may not describe {name}, or a \
              leader did not respond. An offline partition, an open transaction or paused uploads would leave records \

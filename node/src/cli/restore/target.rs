@@ -21,8 +21,8 @@ use highwater_registry_client::import::{self, Import};
 use highwater_registry_client::{Deleted, Registry, RegistryError};
 use highwater_tier::control::BackupOverview;
 use highwater_tier::restore::command::{
-    ImportMode, PartitionRange, ProbeLookup, RestoreError, RestoreStore, RestoreTarget, StoreProbe,
-    references_of,
+    ImportMode, LogQueryError, PartitionRange, ProbeLookup, RestoreError, RestoreStore, RestoreTarget,
+    StoreProbe, references_of,
 };
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -129,15 +129,16 @@ impl RestoreTarget for ConnectedCluster<'_> {
         subscribed_groups(self.client, name).await.map_err(CommandError)
     }
 
-    async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {
-        let status = backup::status(self.client, &[name.to_owned()]).await.ok()?;
+    async fn log_ranges(&self, name: &str) -> Result<Vec<PartitionRange>, LogQueryError> {
+        let status = backup::status(self.client, &[name.to_owned()]).await;
+        let status = status.map_err(|_| LogQueryError::StatusUnavailable)?;
         let logs = backup::logs(self.client, &status).await;
         let ranges = logs
             .values()
             .enumerate()
             .map(|(index, log)| PartitionRange { index, offsets: Offset(log.start)..Offset(log.end) });
-        let is_complete = logs.len() == status.topics.first()?.backup_ends.len();
-        is_complete.then_some(ranges.collect())
+        let is_complete = status.topics.iter().all(|topic| topic.backup_ends.len() == logs.len());
+        is_complete.then(|| ranges.collect()).ok_or(LogQueryError::LeaderUnavailable)
     }
 
     async fn has_schemas(&self, versions: &[ExportedVersion]) -> bool {

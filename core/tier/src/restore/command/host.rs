@@ -1,7 +1,7 @@
 //! The interfaces through which a [`RestoreCommand`](super::RestoreCommand) reaches the clock, the operator and
 //! the cluster.
 
-use super::{PartitionRange, ProbeLookup, RestoreError, RestoreStore, StoreProbe};
+use super::{LogQueryError, PartitionRange, ProbeLookup, RestoreError, RestoreStore, StoreProbe};
 use crate::control::BackupOverview;
 use crate::relocation::MoveNotice;
 use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, Subject};
@@ -104,9 +104,9 @@ pub trait RestoreTarget {
         async { Ok(Vec::new()) }
     }
 
-    /// Queries the offsets that the topic `name` has now. Returns `None` if a leader does not respond.
-    fn log_ranges(&self, _name: &str) -> impl Future<Output = Option<Vec<PartitionRange>>> {
-        async { Some(Vec::new()) }
+    /// Queries the offsets that the topic `name` has now.
+    fn log_ranges(&self, _name: &str) -> impl Future<Output = Result<Vec<PartitionRange>, LogQueryError>> {
+        async { Ok(Vec::new()) }
     }
 
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.

@@ -24,7 +24,7 @@ mod watch;
 pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use probe::{ProbeLookup, StoreProbe};
-pub use ranges::PartitionRange;
+pub use ranges::{LogQueryError, PartitionRange};
 pub use registry::references_of;
 pub(super) use registry::{HELPER_VERSION, VersionKey, helper_of, redirect_reference};
 pub use select::Selection;

@@ -13,6 +13,15 @@ pub struct PartitionRange {
     pub offsets: Range<Offset>,
 }
 
+/// The reason why the offsets of a live topic are unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogQueryError {
+    /// The cluster has not reported the topic's status, usually because the user may not describe the topic.
+    StatusUnavailable,
+    /// A partition has no leader that responds.
+    LeaderUnavailable,
+}
+
 impl PartitionRange {
     fn non_empty(index: usize, offsets: Range<Offset>) -> Option<Self> {
         (!offsets.is_empty()).then_some(Self { index, offsets })

@@ -196,7 +196,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let existing = self.is_own_source(home).await?.then_some(&summary.topics[..]);
         let needs_upload = !self.params.is_read_only && summary.topics.iter().any(|topic| topic.name == name);
         // The query precedes the upload, so that records written during the restore do not count as missing.
-        let live_logs = if needs_upload { target.log_ranges(name).await } else { None };
+        let live_logs = if needs_upload { target.log_ranges(name).await } else { Ok(Vec::new()) };
         let is_saved = !needs_upload || target.back_up(name).await;
         let selection = self.select(options, existing).await?;
         let (mut plan, schemas) = self.plan(&selection, options).await?;
@@ -216,7 +216,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             && !plan.is_cut_everywhere()
         {
             plan.may_lack_latest_records = !is_saved;
-            plan.is_original_end_unknown = live_logs.is_none();
+            plan.original_query_error = live_logs.as_ref().err().copied();
             plan.uncopied = ranges::uncopied(&plan, &live_logs.unwrap_or_default());
         }
         match origin {

@@ -16,8 +16,8 @@ use highwater_protocol::Uuid;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
 use highwater_tier::restore::command::{
-    DryRun, ImportMode, PartitionRange, ProbeLookup, RestoreActivity, RestoreCommand, RestoreError,
-    RestoreHost, RestoreOutcome, RestoreParams, RestoreStore, RestoreTarget, StoreProbe,
+    DryRun, ImportMode, LogQueryError, PartitionRange, ProbeLookup, RestoreActivity, RestoreCommand,
+    RestoreError, RestoreHost, RestoreOutcome, RestoreParams, RestoreStore, RestoreTarget, StoreProbe,
 };
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
@@ -272,11 +272,12 @@ impl RestoreTarget for RestoreOperator {
         Ok(self.job.consuming_groups.clone())
     }
 
-    async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {
+    async fn log_ranges(&self, name: &str) -> Result<Vec<PartitionRange>, LogQueryError> {
         if self.job.target_support == TargetSupport::Basic {
-            return Some(Vec::new());
+            return Ok(Vec::new());
         }
-        Box::pin(target_queries::log_ranges(&mut *self.client.lock().await, name)).await
+        let ranges = Box::pin(target_queries::log_ranges(&mut *self.client.lock().await, name)).await;
+        ranges.ok_or(LogQueryError::LeaderUnavailable)
     }
 
     async fn has_schemas(&self, _: &[ExportedVersion]) -> bool {
