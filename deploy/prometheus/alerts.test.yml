@@ -381,6 +381,20 @@ tests:
               summary: Records of orders have waited for their upload for over 30 minutes.
               runbook_url: docs/operations.md#the-object-store-fails
 
+  - name: StoreDeletionsWithheld
+    interval: 1m
+    input_series:
+      - { series: 'highwater_store_deletions_withheld{job="highwater",instance="n1"}', values: 0x9 1x30 }
+    alert_rule_test:
+      - { eval_time: 24m, alertname: HighwaterStoreDeletionsWithheld, exp_alerts: [] }
+      - eval_time: 25m
+        alertname: HighwaterStoreDeletionsWithheld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1 }
+            exp_annotations:
+              summary: n1 deletes nothing from the object store, because it may be a clone.
+              runbook_url: docs/operations.md#deletions-are-withheld
+
   - name: StoreBackupLag
     interval: 1m
     input_series:

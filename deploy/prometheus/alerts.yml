@@ -344,6 +344,15 @@ groups:
           summary: "Records of {{ $labels.topic }} have waited for their upload for over 30 minutes."
           runbook_url: docs/operations.md#the-object-store-fails
 
+      - alert: HighwaterStoreDeletionsWithheld
+        expr: highwater_store_deletions_withheld == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} deletes nothing from the object store, because it may be a clone."
+          runbook_url: docs/operations.md#deletions-are-withheld
+
       - alert: HighwaterStoreBackupLag
         expr: highwater_store_backup_lag_seconds > 600
         for: 1m

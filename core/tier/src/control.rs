@@ -175,6 +175,10 @@ pub struct BackupOverview {
     /// [`BackupControlRequest::AuditedStatus`] has it. Encoded after `lost_ranges`.
     #[serde(skip)]
     pub audit_age_ms: Option<u64>,
+    /// Whether the controller deletes nothing, because its [placement](crate::placement) has changed. Encoded after
+    /// `audit_age_ms`, and only together with it.
+    #[serde(skip)]
+    pub are_deletions_withheld: bool,
 }
 
 /// The backup and upload progress of one topic, as part of a [`BackupOverview`].
@@ -214,6 +218,10 @@ pub struct OwnershipReport {
     /// The controller node of another cluster that holds the store's write lease (the renewable permission to
     /// write to the store). `None` unless such a lease exists and is neither released nor expired.
     pub foreign_lease_holder: Option<BrokerId>,
+    /// Whether this cluster owns the store, but deletes nothing until a reclaim confirms the controller's new
+    /// [placement](crate::placement). Encoded after the reply; see [`BackupControlReply::encode`].
+    #[serde(skip)]
+    pub are_deletions_withheld: bool,
 }
 
 impl BackupOverview {
@@ -256,20 +264,21 @@ impl BackupControlRequest {
 }
 
 impl BackupControlReply {
-    /// Encodes the reply as the payload of a Restore response. Any lost ranges follow the reply, where the commands
-    /// of older releases ignore them.
+    /// Encodes the reply as the payload of a Restore response. The fields that serde skips follow the reply, where the
+    /// commands of older releases ignore them.
     pub fn encode(&self) -> Bytes {
         let lost_ranges = match self {
             Self::Status(BackupOverview { lost_ranges, .. })
             | Self::BackedUp(BackupGaps { lost_ranges, .. }) => &lost_ranges[..],
             Self::InProgress(_) | Self::Owner(_) => &[],
         };
-        let bytes = if let Self::Status(BackupOverview { audit_age_ms: Some(age), .. }) = self {
-            postcard::to_allocvec(&(self, lost_ranges, age))
-        } else if lost_ranges.is_empty() {
-            postcard::to_allocvec(self)
-        } else {
-            postcard::to_allocvec(&(self, lost_ranges))
+        let bytes = match self {
+            Self::Status(BackupOverview { audit_age_ms: Some(age), are_deletions_withheld, .. }) => {
+                postcard::to_allocvec(&(self, lost_ranges, age, are_deletions_withheld))
+            }
+            Self::Owner(report) if report.are_deletions_withheld => postcard::to_allocvec(&(self, true)),
+            _ if lost_ranges.is_empty() => postcard::to_allocvec(self),
+            _ => postcard::to_allocvec(&(self, lost_ranges)),
         };
         bytes.expect("postcard can serialize every field").into()
     }
@@ -286,7 +295,14 @@ impl BackupControlReply {
         if let Self::Status(status) = &mut reply
             && !rest.is_empty()
         {
-            status.audit_age_ms = Some(postcard::from_bytes(rest).ok()?);
+            let (age, tail) = postcard::take_from_bytes(rest).ok()?;
+            (status.audit_age_ms, rest) = (Some(age), tail);
+        }
+        if let Self::Status(BackupOverview { are_deletions_withheld, .. })
+        | Self::Owner(OwnershipReport { are_deletions_withheld, .. }) = &mut reply
+            && !rest.is_empty()
+        {
+            *are_deletions_withheld = postcard::from_bytes(rest).ok()?;
         }
         Some(reply)
     }

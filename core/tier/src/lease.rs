@@ -107,7 +107,7 @@ impl Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnreadableLease;
 
-fn prefix(generation: u32) -> String {
+pub(crate) fn prefix(generation: u32) -> String {
     format!("leases/{generation:04}-")
 }
 
@@ -117,7 +117,7 @@ pub fn name(generation: u32, term: u64) -> String {
     format!("{}{term:012}", prefix(generation))
 }
 
-async fn get(store: &dyn Store, name: &str) -> Result<Option<Bytes>, StoreError> {
+pub(crate) async fn get(store: &dyn Store, name: &str) -> Result<Option<Bytes>, StoreError> {
     match store.get(name, None).await {
         Err(error) if error.kind == StoreErrorKind::NotFound => Ok(None),
         result => result.map(Some),

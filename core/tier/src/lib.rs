@@ -13,6 +13,7 @@
 //! | [`upload`] | decides what a replica uploads, downloads and deletes from its disk |
 //! | [`probe`], [`completeness`] | check a store before a cluster relies on it or moves to it |
 //! | [`ownership`], [`lease`] | which cluster owns the store, and which running cluster may write to it |
+//! | [`placement`] | detects a node that runs on a copy of its data directory |
 //! | [`relocation`] | the notice in a store from which its cluster has moved |
 //! | [`backup`], [`garbage`], [`control`] | metadata backups, garbage collection, and the messages of `highwater backup` |
 //! | [`cold`] | reads of records that exist only in the store |
@@ -38,6 +39,7 @@ pub mod memory;
 pub mod names;
 pub mod ownership;
 mod parallel;
+pub mod placement;
 pub mod probe;
 pub mod relocation;
 pub mod restore;

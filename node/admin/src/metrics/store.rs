@@ -123,6 +123,10 @@ impl MetricsWriter<'_> {
         let help = "Age of the oldest metadata change that has not been backed up, or 0 if the backup is \
             up to date";
         self.gauge("highwater_store_backup_lag_seconds", help, lag)?;
+        let help = "Whether the controller deletes nothing from the object store, because its data directory was \
+            copied or its advertised host has changed";
+        let is_withheld = node.bucket().are_deletions_withheld();
+        self.gauge("highwater_store_deletions_withheld", help, i64::from(is_withheld))?;
         let Some(at) = status.written_at else { return Ok(()) };
         let help = "When this controller last wrote a backup of the metadata, in seconds since 1970";
         self.gauge("highwater_store_backup_last_timestamp_seconds", help, at.0 / 1000)

@@ -233,7 +233,8 @@ impl Node {
                 membership: membership.clone(),
                 replicas: replicas.clone(),
             });
-            let store_maintenance = StoreMaintenance::new(&shell, &bucket, &view, &controller, &data_dir);
+            let store_maintenance =
+                StoreMaintenance::new(&shell, &bucket, &view, &controller, &data_dir, &config);
             let store_tasks = Arc::<StoreTasks>::default();
             let registry = (&schemas, open_registry);
             let mirror_host = mirrors::BrokerMirrorHost::new(

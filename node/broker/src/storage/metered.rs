@@ -253,6 +253,10 @@ impl Disk for MeteredDisk {
         self.disk.lock(path)
     }
 
+    fn inode(&self, path: &Path) -> Option<u64> {
+        self.disk.inode(path)
+    }
+
     fn page_cache_id(&self) -> io::Result<String> {
         self.disk.page_cache_id()
     }

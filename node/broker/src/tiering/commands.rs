@@ -12,6 +12,7 @@ use highwater_tier::control::{
 };
 use highwater_tier::history::{self, RestoreReceipt, is_own_history};
 use highwater_tier::ownership::{self, OwnershipError, OwnershipStatus, StoreOwner};
+use highwater_tier::placement::PlacementStatus;
 use highwater_tier::store::Store;
 use highwater_tier::upload::UploaderSettings;
 use highwater_tier::{backup, lease};
@@ -128,6 +129,7 @@ async fn status(
         lost_ranges: Vec::new(),
         topics: image.topics().map(|topic| topic_status(topic)).collect(),
         audit_age_ms: None,
+        are_deletions_withheld: bucket.are_deletions_withheld(),
     };
     let pointers = newest.iter().flat_map(|newest| newest.image.pointers());
     Ok((overview, pointers.map(|(partition, pointer)| (partition, *pointer)).collect()))
@@ -163,8 +165,8 @@ fn topics_ahead(saved: &MetadataImage, current: &MetadataImage) -> Vec<String> {
 
 /// Executes `highwater backup reclaim`: reports which cluster owns the object store, and takes the store back
 /// if `should_execute` is set and the newest ownership marker (the object that names the owner) still has
-/// `expected_generation`. Only reports if this cluster already owns the store, or the store belongs to an
-/// unrelated cluster.
+/// `expected_generation`. Only reports if this cluster already owns the store and withholds no deletions, or
+/// the store belongs to an unrelated cluster.
 async fn reclaim(
     maintenance: &StoreMaintenance,
     image: &MetadataImage,
@@ -186,12 +188,16 @@ async fn reclaim(
     let has_same_cluster_id = report.marker.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
     report.is_unrelated =
         !report.is_owned && !has_same_cluster_id && !ownership::can_reclaim(&*store, &owner, image).await?;
-    if report.is_owned || report.is_unrelated {
+    let placement = current_generation.and_then(|generation| maintenance.bucket.placement_status(generation));
+    report.are_deletions_withheld = report.is_owned && placement == Some(PlacementStatus::Changed);
+    if (report.is_owned && !report.are_deletions_withheld) || report.is_unrelated {
         return Ok(BackupControlReply::Owner(report));
     }
     let backups = backup::list(&*store).await?;
     let newest = history::newest_backup(&*store, &backups).await?.map(|chosen| chosen.backup);
-    if let Some(foreign_backup) = newest.filter(|saved| !is_own_history(image, &saved.image)) {
+    if let Some(foreign_backup) =
+        newest.filter(|saved| !report.is_owned && !is_own_history(image, &saved.image))
+    {
         report.newest_backup_at = Some(foreign_backup.name.time);
         report.topics_ahead = topics_ahead(&foreign_backup.image, image);
     }

@@ -7,6 +7,7 @@ use highwater_core::time::Instant;
 use highwater_tier::backup::BackupError;
 use highwater_tier::garbage::{self, CollectionError, CollectionParams, CollectionSummary};
 use highwater_tier::ownership::{OwnershipMarker, OwnershipStatus};
+use highwater_tier::placement::DELETIONS_WITHHELD_MESSAGE;
 use highwater_tier::store::{Store, StoreErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,8 @@ pub(super) async fn run_audits(requests: Arc<BackupRequests>) {
 }
 
 /// The task that periodically deletes unneeded objects from the object store, while this node is the active
-/// controller of the cluster that owns the store.
+/// controller of the cluster that owns the store. On every node, it also records the node's placement, because any
+/// voter of a clone can become the controller.
 pub(super) async fn run_garbage_collection(maintenance: StoreMaintenance) {
     let clock = maintenance.clock();
     // The time at which the last collection ended, or this node became responsible, and whether that collection
@@ -55,12 +57,23 @@ pub(super) async fn run_garbage_collection(maintenance: StoreMaintenance) {
     let mut last_logged = None;
     loop {
         maintenance.bucket.sleep_until_configured(clock, TICK).await;
+        if let Some((store, generation)) = maintenance.bucket.store().zip(maintenance.bucket.generation()) {
+            // A failed request raises the object store alarm, and the next tick retries.
+            let _ = maintenance.verify_placement(&*store, generation).await;
+        }
         let (true, Some(store), Some(OwnershipStatus::Owned(marker))) =
             (maintenance.controller.is_active(), maintenance.bucket.store(), maintenance.bucket.ownership())
         else {
             last = None;
             continue;
         };
+        if maintenance.bucket.are_deletions_withheld() {
+            if last_logged.as_deref() != Some(DELETIONS_WITHHELD_MESSAGE) {
+                tracing::warn!("{DELETIONS_WITHHELD_MESSAGE}");
+                last_logged = Some(DELETIONS_WITHHELD_MESSAGE.to_owned());
+            }
+            continue;
+        }
         let delay = maintenance.view.broker_config().tiering.delete_delay;
         let (last_at, was_complete) = *last.get_or_insert((clock.mono(), false));
         let pause =
@@ -82,8 +95,8 @@ pub(super) async fn run_garbage_collection(maintenance: StoreMaintenance) {
 }
 
 /// Runs one garbage collection of the object store. Returns `None` if the cluster's feature level requires a
-/// lease that this node does not hold, or if the node stops being the active controller or the delete delay
-/// changes during the run.
+/// lease that this node does not hold, if deletions are withheld, or if the node stops being the active controller
+/// or the delete delay changes during the run.
 async fn collect_while_active(
     maintenance: &StoreMaintenance,
     store: &dyn Store,
@@ -92,7 +105,8 @@ async fn collect_while_active(
 ) -> Option<Result<CollectionSummary, CollectionError>> {
     let image = maintenance.view.image();
     let lease = maintenance.bucket.lease().filter(|lease| lease.generation == marker.generation);
-    if lease.is_none() && image.supports_store_lease() {
+    // The lease may have been acquired since the caller's check.
+    if (lease.is_none() && image.supports_store_lease()) || maintenance.bucket.are_deletions_withheld() {
         return None;
     }
     let params = CollectionParams {

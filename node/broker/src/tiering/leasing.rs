@@ -232,6 +232,8 @@ impl LeaseTask {
             }
             return Ok(());
         }
+        // Garbage collection requires the lease, so it never runs before this check.
+        self.maintenance.verify_placement(&*store, scope.generation).await?;
         let lease = Lease {
             generation: scope.generation,
             term: stored.map_or(0, |stored| stored.term + 1),

@@ -11,9 +11,12 @@ use crate::controller::ControllerCell;
 use crate::partition::PartitionShell;
 use crate::runtime::clock::Clock;
 use crate::runtime::jobs::JobQueue;
+use crate::start::setup::NodeSetup;
 use crate::storage::log::DataDir;
 use crate::view::NodeView;
 use highwater_core::metadata::{Controller, Plan};
+use highwater_tier::placement::Placement;
+use highwater_tier::store::{Store, StoreError};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -29,6 +32,18 @@ pub(crate) struct StoreMaintenance {
     /// process wrote to still exists. The node may then take over that process's lease on the object store
     /// without waiting for its expiry.
     pub(super) is_original_data_dir: bool,
+    /// Where this node runs, or `None` on a disk without inodes, such as a simulated one.
+    placement: Option<Placement>,
+}
+
+fn find_placement(data_dir: &DataDir, setup: &NodeSetup) -> Option<Placement> {
+    let client_host = setup.endpoints.first().map(|endpoint| &endpoint.host);
+    let host = client_host.or(setup.peer_address.as_ref().map(|address| &address.host));
+    Some(Placement {
+        directory_id: data_dir.directory_id(),
+        inode: data_dir.lock_inode()?,
+        host: host.cloned().unwrap_or_default(),
+    })
 }
 
 impl StoreMaintenance {
@@ -38,6 +53,7 @@ impl StoreMaintenance {
         view: &Arc<NodeView>,
         controller: &Arc<ControllerCell>,
         data_dir: &DataDir,
+        setup: &NodeSetup,
     ) -> Self {
         Self {
             bucket: bucket.clone(),
@@ -46,6 +62,7 @@ impl StoreMaintenance {
             jobs: shell.jobs.clone(),
             is_original_data_dir: data_dir.last_run().is_page_cache_intact
                 && data_dir.last_run().known_epoch.is_some(),
+            placement: find_placement(data_dir, setup),
         }
     }
 
@@ -76,6 +93,25 @@ impl StoreMaintenance {
         let (sender, committed) = oneshot::channel();
         self.controller.submit(plan, move |outcome| drop(sender.send(outcome.ok())));
         committed.await.ok().flatten()
+    }
+
+    /// Compares this node's placement with the store's record, once for each store and ownership `generation`.
+    /// [`Bucket::are_deletions_withheld`] then has the result.
+    pub(super) async fn verify_placement(
+        &self,
+        store: &dyn Store,
+        generation: u32,
+    ) -> Result<(), StoreError> {
+        let Some(placement) = &self.placement else { return Ok(()) };
+        if self.bucket.placement_status(generation).is_some() {
+            return Ok(());
+        }
+        let location_hash = self.bucket.location_hash();
+        let status = placement.verify(store, generation, self.view.id()).await?;
+        if self.bucket.location_hash() == location_hash {
+            self.bucket.set_placement_status(generation, status);
+        }
+        Ok(())
     }
 
     pub(super) fn clock(&self) -> &Clock {

@@ -11,6 +11,7 @@ use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, OwnershipReport};
+use highwater_tier::placement::DELETIONS_WITHHELD_MESSAGE;
 use std::time::{Duration, Instant};
 
 /// The nodes notice a new ownership marker within this time.
@@ -42,7 +43,7 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
                  `highwater restore URL` brings them into this cluster; another highwater.tiering.url gives it a store of its own",
             ));
         }
-        let should_reclaim = args.execute && !found.is_owned;
+        let should_reclaim = args.execute && (!found.is_owned || found.are_deletions_withheld);
         if should_reclaim {
             if !args.force {
                 check_harmless(&found)?;
@@ -58,6 +59,7 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
             "held_by_node": found.foreign_lease_holder.map(|node| node.0),
             "topics_ahead": found.topics_ahead,
             "foreign_backup_timestamp": found.newest_backup_at.map(|time| time.0),
+            "deletions_withheld": found.are_deletions_withheld,
             "was_reclaimed": should_reclaim,
         });
         output.print(&document, |_| describe(&found, should_reclaim))
@@ -81,7 +83,7 @@ fn check_harmless(found: &OwnershipReport) -> Result<(), CliError> {
 /// Takes the store from the owner in `before`. Returns the new ownership, with the backup that was abandoned.
 async fn take_ownership(client: &Client, before: OwnershipReport) -> Result<OwnershipReport, CliError> {
     let after = ownership(client, before.marker.map(|(generation, _)| generation), true).await?;
-    if !after.is_owned {
+    if !after.is_owned || after.are_deletions_withheld {
         return Err(CliError::new(
             "nothing is changed, because the store has just got another owner: run the command again",
         ));
@@ -180,6 +182,9 @@ fn describe(found: &OwnershipReport, was_reclaimed: bool) -> String {
             "This cluster has its store again. `highwater backup now` checks it, and uploads what it lacks.{}",
             describe_abandoned(found)
         );
+    }
+    if found.are_deletions_withheld {
+        return format!("This cluster has its store, but {DELETIONS_WITHHELD_MESSAGE}. Nothing is changed.");
     }
     if found.is_owned {
         return "This cluster has its store. Nothing is changed.".to_owned();

@@ -5,7 +5,7 @@ use crate::cli::restore::{format_lost_ranges, now};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
-use highwater_command_support::output::{align_right, count, table, text};
+use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -19,6 +19,7 @@ use highwater_operations::tiers;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, LostOffsetRange, TopicBackupStatus,
 };
+use highwater_tier::placement::DELETIONS_WITHHELD_MESSAGE;
 use serde::Serialize;
 use std::ops::Range;
 use std::time::Duration;
@@ -59,6 +60,9 @@ pub(super) struct Report {
     /// For how long the metadata have had changes that no backup has.
     metadata_behind_ms: u64,
     fault: Option<String>,
+    /// Whether garbage collection waits for `highwater backup reclaim`.
+    #[serde(rename = "deletions_withheld")]
+    are_deletions_withheld: bool,
     /// The time since the controller checked that the store has the backup's objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     audit_age_ms: Option<i64>,
@@ -98,6 +102,9 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
             report.topics.retain(|row| status.topics.iter().any(|known| known.name == row.topic));
         }
         output.print(&report, Report::text)?;
+        if report.are_deletions_withheld {
+            note(DELETIONS_WITHHELD_MESSAGE);
+        }
         report.check(args)
     })
 }
@@ -232,6 +239,7 @@ impl Report {
             newest_age_ms: newest.map(|name| now.ms_since(name.time).max(0)),
             metadata_behind_ms: status.lag_ms,
             fault: status.fault.clone(),
+            are_deletions_withheld: status.are_deletions_withheld,
             audit_age_ms: status.audit_age_ms.and_then(|ms| i64::try_from(ms).ok()),
             missing_objects: status.missing.iter().map(|it| it.object.clone()).collect(),
             lost_before_backup: status.lost_ranges.clone(),

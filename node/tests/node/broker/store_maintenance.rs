@@ -8,6 +8,8 @@ use crate::retry::Retry;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 /// A node with the store `root/store`, and its data in `root/{data}`.
 fn serve(root: &Path, data: &str) -> Serve {
@@ -119,6 +121,42 @@ async fn a_new_cluster_with_the_old_id_does_not_modify_the_store() {
         assert_eq!(metric(&new, &series), Some(0.0));
     }
     assert!(new.command("cluster nodes").contains("`highwater restore` takes it over"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_copied_data_directory_deletes_nothing_until_the_operator_confirms_it() {
+    const WITHHELD: &str = "highwater_store_deletions_withheld";
+    let root = tempfile::tempdir().unwrap();
+    let original = serve(root.path(), "original").start();
+    with_one_upload(&original).await;
+    original.stop_cleanly();
+    let restarted = serve(root.path(), "original").start();
+    run_ok(&restarted, &["backup", "now"]);
+    assert_eq!(metric(&restarted, WITHHELD), Some(0.0));
+    restarted.stop_cleanly();
+    let mut copying = Command::new("cp");
+    assert!(copying.args(["-a", "original", "copy"]).current_dir(&root).status().unwrap().success());
+
+    let topics = root.path().join("store/topics");
+    let objects = files_below(&topics);
+    let copy = serve(root.path(), "copy").start();
+    run_ok(&copy, &["topic", "delete", "words"]);
+    run_ok(&copy, &["backup", "now"]);
+    // Without a delete delay, garbage collection runs every second.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert!(objects > 0 && files_below(&topics) >= objects);
+    copy.wait_for_log("nothing is deleted from the object store");
+    assert_eq!(metric(&copy, WITHHELD), Some(1.0));
+    for command in ["backup status --json", "backup reclaim --json"] {
+        let output = copy.command(command);
+        let report: Value = serde_json::from_str(output.lines().next().unwrap()).unwrap();
+        assert_eq!(report["deletions_withheld"], true, "{output}");
+    }
+
+    run_ok(&copy, &["backup", "reclaim", "--execute"]);
+    run_ok(&copy, &["backup", "now"]);
+    wait_until("the topic's objects are gone", || files_below(&topics) == 0);
+    assert_eq!(metric(&copy, WITHHELD), Some(0.0));
 }
 
 #[test]

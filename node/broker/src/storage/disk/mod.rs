@@ -233,6 +233,12 @@ pub trait Disk: Debug + Send + Sync {
         self.page_cache_id()
     }
 
+    /// Returns the inode number of the file at `path`, or `None` if the disk cannot provide one.
+    fn inode(&self, path: &Path) -> Option<u64> {
+        let _ = path;
+        None
+    }
+
     /// Returns a view of this disk that never uses the space reserved for a full disk ([`SpareSpace`]), for
     /// work that can be postponed. Returns `None` if this disk reserves no space.
     fn without_spare_room(&self) -> Option<Arc<dyn Disk>> {

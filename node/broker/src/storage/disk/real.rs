@@ -144,6 +144,10 @@ impl Disk for RealDisk {
         should_wait
     }
 
+    fn inode(&self, path: &Path) -> Option<u64> {
+        fs::metadata(path).ok().map(|file| file.ino())
+    }
+
     fn page_cache_id(&self) -> io::Result<String> {
         Ok(super::page_cache::boot_id(Path::new("/")).unwrap_or_default())
     }

@@ -351,6 +351,10 @@ impl Disk for SpareSpaceDisk {
         self.0.disk.lock(path)
     }
 
+    fn inode(&self, path: &Path) -> Option<u64> {
+        self.0.disk.inode(path)
+    }
+
     fn page_cache_id(&self) -> io::Result<String> {
         self.0.disk.page_cache_id()
     }

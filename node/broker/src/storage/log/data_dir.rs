@@ -273,6 +273,11 @@ impl DataDir {
         self.directory_id
     }
 
+    /// Returns the inode of the lock file, which the node never replaces. A copy of the files has another one.
+    pub(crate) fn lock_inode(&self) -> Option<u64> {
+        self.disk().inode(&self.path.join(LOCK_FILE))
+    }
+
     /// Returns the initial controllers stored when the directory was created. The text is empty if the node
     /// joined a cluster without knowing any. `None` if the node started as the only voter, as in every
     /// directory from the single-node releases.

@@ -8,6 +8,7 @@ use highwater_core::config::StoreSettings;
 use highwater_core::metadata::MetadataImage;
 use highwater_tier::lease::Lease;
 use highwater_tier::ownership::OwnershipStatus;
+use highwater_tier::placement::PlacementStatus;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -64,6 +65,23 @@ impl Bucket {
             tracing::error!("{message}");
         }
         (state.lease, state.lease_fault) = (lease, fault);
+    }
+
+    /// Returns `None` until this node has verified its placement for the ownership `generation`.
+    pub(in crate::tiering) fn placement_status(&self, generation: u32) -> Option<PlacementStatus> {
+        let (verified_generation, status) = self.state.lock().placement?;
+        (verified_generation == generation).then_some(status)
+    }
+
+    pub(in crate::tiering) fn set_placement_status(&self, generation: u32, status: PlacementStatus) {
+        self.state.lock().placement = Some((generation, status));
+    }
+
+    /// Whether this node holds the lease but collects no garbage, because it may be part of a clone
+    /// ([`highwater_tier::placement`]).
+    pub fn are_deletions_withheld(&self) -> bool {
+        self.lease()
+            .is_some_and(|lease| self.placement_status(lease.generation) == Some(PlacementStatus::Changed))
     }
 
     /// Whether uploads can succeed now or soon: the store responds, this cluster owns it, and no other cluster

@@ -20,6 +20,7 @@ use highwater_core::config::{StoreSettings, TieringConfig};
 use highwater_core::sync::Mutex;
 use highwater_tier::lease::Lease;
 use highwater_tier::ownership::{OwnershipError, OwnershipStatus};
+use highwater_tier::placement::PlacementStatus;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use metered::{MeteredStore, StoreMeter};
 use std::fmt;
@@ -78,6 +79,8 @@ struct BucketState {
     lease: Option<Lease>,
     /// The operator message for a lost, damaged or contested lease. Only the active controller sets it.
     lease_fault: Option<&'static str>,
+    /// The ownership generation for which this node has verified its placement, and the result.
+    placement: Option<(u32, PlacementStatus)>,
 }
 
 impl BucketState {
