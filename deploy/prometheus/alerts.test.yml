@@ -381,6 +381,24 @@ tests:
               summary: Records of orders have waited for their upload for over 30 minutes.
               runbook_url: docs/operations.md#the-object-store-fails
 
+  # The partition's leader changes during the pause. The idle topic has no new records.
+  - name: StoreUploadsPaused
+    interval: 1m
+    input_series:
+      - { series: 'highwater_store_upload_paused_bytes{job="highwater",instance="n1",topic="orders"}', values: 0x9 500x10 stale }
+      - { series: 'highwater_store_upload_paused_bytes{job="highwater",instance="n2",topic="orders"}', values: _x21 500x29 0x10 }
+      - { series: 'highwater_store_upload_paused_bytes{job="highwater",instance="n1",topic="idle"}', values: 0x60 }
+    alert_rule_test:
+      - { eval_time: 39m, alertname: HighwaterStoreUploadsPaused, exp_alerts: [] }
+      - eval_time: 40m
+        alertname: HighwaterStoreUploadsPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, topic: orders }
+            exp_annotations:
+              summary: Uploads of orders are paused, so no backup has its new records.
+              runbook_url: docs/operations.md#uploads-are-paused
+      - { eval_time: 52m, alertname: HighwaterStoreUploadsPaused, exp_alerts: [] }
+
   - name: StoreDeletionsWithheld
     interval: 1m
     input_series:

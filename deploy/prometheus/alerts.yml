@@ -344,6 +344,15 @@ groups:
           summary: "Records of {{ $labels.topic }} have waited for their upload for over 30 minutes."
           runbook_url: docs/operations.md#the-object-store-fails
 
+      - alert: HighwaterStoreUploadsPaused
+        expr: sum by (job, topic) (highwater_store_upload_paused_bytes) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Uploads of {{ $labels.topic }} are paused, so no backup has its new records."
+          runbook_url: docs/operations.md#uploads-are-paused
+
       - alert: HighwaterStoreDeletionsWithheld
         expr: highwater_store_deletions_withheld == 1
         for: 15m

@@ -2,7 +2,7 @@
 
 use super::{MetricsWriter, OTHERS, as_gauge, highest, line};
 use highwater_broker::node::Node;
-use highwater_broker::tiering::{Bucket, StoreOperation, is_uploaded};
+use highwater_broker::tiering::{Bucket, StoreOperation, is_uploaded, paused_upload_bytes};
 use highwater_core::sorted::SortedMap;
 use prometheus_client::metrics::MetricType;
 use std::fmt;
@@ -18,6 +18,7 @@ impl MetricsWriter<'_> {
         self.store_requests(bucket)?;
         self.store_ownership(bucket)?;
         self.uploads(node)?;
+        self.paused_uploads(node)?;
         self.cold_reads(node)?;
         if node.controller().is_active() {
             self.stored_bytes(node)?;
@@ -89,6 +90,21 @@ impl MetricsWriter<'_> {
             line(&mut metric, ("topic", &topic), |line| line.encode_gauge(&(ms as f64 / 1000.0)))?;
         }
         Ok(())
+    }
+
+    fn paused_uploads(&mut self, node: &Node) -> fmt::Result {
+        let (image, config) = (node.image(), node.broker_config());
+        let mut by_topic: SortedMap<Arc<str>, u64> = SortedMap::new();
+        for partition in &node.partition_table().all() {
+            if let Some(bytes) = paused_upload_bytes(partition, &image, &config.tiering) {
+                *by_topic.entry(partition.topic().clone()).or_default() += bytes;
+            }
+        }
+        let (mut named, others) = highest(by_topic);
+        named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
+        let help = "Bytes that the object store lacks because `remote.log.copy.disable` has paused the topic's \
+            uploads, in the partitions that this broker leads";
+        self.gauges("highwater_store_upload_paused_bytes", help, "topic", named)
     }
 
     fn cold_reads(&mut self, node: &Node) -> fmt::Result {

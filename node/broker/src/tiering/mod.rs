@@ -24,5 +24,5 @@ pub use bucket::{Bucket, OpenStore, StoreCounters, StoreOperation};
 pub(crate) use cold::run as run_cold_reads;
 pub(crate) use store_maintenance::StoreMaintenance;
 pub(crate) use tasks::StoreTasks;
-pub use tiers::{is_uploaded, partition_tiers};
+pub use tiers::{is_uploaded, partition_tiers, paused_upload_bytes};
 pub(crate) use uploads::UploadDriver;

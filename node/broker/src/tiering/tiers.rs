@@ -8,11 +8,30 @@ use highwater_core::tier::PointerKind;
 use highwater_protocol::messages::PartitionTiers;
 use highwater_tier::upload::UploaderSettings;
 
+/// Returns `None` if the node has no store, or the topic is deleted.
+fn upload_settings(
+    partition: &Partition,
+    image: &MetadataImage,
+    config: &TieringConfig,
+) -> Option<UploaderSettings> {
+    let topic = image.topic_by_id(partition.id().topic_id)?;
+    config.store.is_some().then(|| UploaderSettings::new(&partition.config(), topic.is_internal(), config))
+}
+
 /// Whether the settings require new records of `partition` to be uploaded to the object store.
 pub fn is_uploaded(partition: &Partition, image: &MetadataImage, config: &TieringConfig) -> bool {
-    let Some(topic) = image.topic_by_id(partition.id().topic_id) else { return false };
-    config.store.is_some()
-        && UploaderSettings::new(&partition.config(), topic.is_internal(), config).is_upload_enabled
+    upload_settings(partition, image, config).is_some_and(|settings| settings.is_upload_enabled)
+}
+
+/// Returns the size of the records that the store lacks because uploads are paused, which is 0 while they are enabled.
+/// Returns `None` if the topic is neither tiered nor backed up, or if this node does not lead the paused partition.
+pub fn paused_upload_bytes(
+    partition: &Partition,
+    image: &MetadataImage,
+    config: &TieringConfig,
+) -> Option<u64> {
+    let settings = upload_settings(partition, image, config).filter(|settings| settings.retain_objects)?;
+    if settings.is_upload_enabled { Some(0) } else { Some(partition.upload_backlog()?.bytes) }
 }
 
 /// Returns the local and remote storage statistics of a partition that this node leads. Returns `None` if the

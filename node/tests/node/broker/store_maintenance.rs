@@ -159,6 +159,25 @@ async fn a_copied_data_directory_deletes_nothing_until_the_operator_confirms_it(
     assert_eq!(metric(&copy, WITHHELD), Some(0.0));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn records_behind_paused_uploads_are_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let broker = serve(root.path(), "data").start();
+    let client = with_one_upload(&broker).await;
+    let paused_bytes = || metric(&broker, "highwater_store_upload_paused_bytes{topic=\"words\"}");
+    broker.command("topic alter words -c remote.log.copy.disable=true");
+    assert_eq!(paused_bytes(), Some(0.0));
+    client.append("words", 0, &[b"three"]).await.unwrap();
+    wait_until("the paused bytes are counted", || paused_bytes() > Some(0.0));
+    run_ok(&broker, &["topic", "create", "other"]);
+    assert_eq!(metric(&broker, "highwater_store_upload_paused_bytes{topic=\"other\"}"), None);
+    wait_until("the status names the topic", || {
+        try_run(&broker, &["backup", "status"]).is_err_and(|error| error.contains("not uploaded: words"))
+    });
+    broker.command("topic alter words -c remote.log.copy.disable=false");
+    wait_until("the uploads resume", || paused_bytes() == Some(0.0));
+}
+
 #[test]
 fn backup_commands_report_a_broker_that_cannot_upload() {
     let root = tempfile::tempdir().unwrap();
