@@ -1,7 +1,7 @@
 //! Deleting the oldest records of a topic (DeleteRecords, KIP-107).
 
 use super::partitions::resolve_scopes;
-use super::unsaved::{self, UnsavedRange};
+use super::unsaved::{self, UnsavedRecords};
 use super::{TIMEOUT_MS, settings};
 use crate::CliError;
 use crate::client::Client;
@@ -38,8 +38,8 @@ pub struct Trim {
     /// Each partition that was named.
     pub partitions: Vec<TrimmedPartition>,
     /// The deleted offsets that the topic's backup lacks.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub not_backed_up: Vec<UnsavedRange>,
+    #[serde(flatten)]
+    pub unsaved: UnsavedRecords,
 }
 
 /// The plan or result of trimming one partition.
@@ -81,12 +81,12 @@ pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool
     }
     if trim.records > 0 {
         let topics = std::slice::from_ref(&scope.topic);
-        let ranges = if execute {
+        let unsaved = if execute {
             unsaved::find_after_upload(cluster, topics).await
         } else {
             unsaved::find(cluster, topics).await
         };
-        trim.not_backed_up = ranges.into_iter().filter_map(|range| trim.deleted_part(range)).collect();
+        trim.unsaved = trim.deleted_part(unsaved);
     }
     if execute {
         trim.execute(cluster).await?;
@@ -135,7 +135,7 @@ impl Trim {
             executed: false,
             records,
             partitions,
-            not_backed_up: Vec::new(),
+            unsaved: UnsavedRecords::default(),
         })
     }
 
@@ -149,11 +149,19 @@ impl Trim {
         format!("{} in {partitions} of topic {}", count(self.records, "record", "records"), self.topic)
     }
 
-    /// Returns the part of `range` that this trim deletes.
-    fn deleted_part(&self, mut range: UnsavedRange) -> Option<UnsavedRange> {
-        let trimmed = self.partitions.iter().find(|it| it.partition == range.partition.partition.0)?;
-        range.last_offset = range.last_offset.min(trimmed.new_log_start_offset - 1);
-        (range.first_offset <= range.last_offset).then_some(range)
+    /// Returns the part of `unsaved` that this trim deletes.
+    fn deleted_part(&self, mut unsaved: UnsavedRecords) -> UnsavedRecords {
+        let new_start = |name: &PartitionName| {
+            let trimmed =
+                self.partitions.iter().find(|it| it.partition == name.partition.0 && it.records > 0);
+            trimmed.map(|it| it.new_log_start_offset)
+        };
+        unsaved.retain(|name| new_start(name).is_some());
+        unsaved.ranges.retain_mut(|range| {
+            range.last_offset = range.last_offset.min(new_start(&range.partition).unwrap_or(0) - 1);
+            range.first_offset <= range.last_offset
+        });
+        unsaved
     }
 
     /// The requests name offsets, so repeating them deletes no more.

@@ -2,16 +2,18 @@
 //!
 //! Uploads stop at the last stable offset, so an open transaction also holds back the later records of other producers.
 
+use crate::change::distinct;
 use crate::client::Client;
 use crate::offsets::{self, EARLIEST, LATEST, PartitionName};
 use crate::random::random;
 use crate::tiers;
 use highwater_core::replica::Isolation;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::text::format_name_list;
 use highwater_protocol::ErrorCode;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupMode, BackupOverview, BackupRequest, MissingObject,
+    TopicBackupStatus,
 };
 use serde::Serialize;
 use std::time::Duration;
@@ -34,6 +36,7 @@ enum Cause {
     OpenTransaction,
     UploadsDisabled,
     StoreUnavailable,
+    ControllerTimeout,
     OtherOwner,
     UploadIncomplete,
     Unauthorized,
@@ -50,6 +53,9 @@ impl Cause {
             Self::UploadsDisabled => "uploads are turned off, for example by remote.log.copy.disable=true",
             Self::StoreUnavailable => {
                 "the cluster cannot use its object store; see `highwater backup status`"
+            }
+            Self::ControllerTimeout => {
+                "the controller did not respond in time; see `highwater backup status`"
             }
             Self::OtherOwner => "another cluster owns the object store; see `highwater backup reclaim`",
             Self::UploadIncomplete => "the last upload did not finish in time",
@@ -70,6 +76,56 @@ pub struct UnsavedRange {
     pub last_offset: i64,
     #[serde(skip)]
     cause: Cause,
+}
+
+/// What the backup of some topics lacks, or may lack.
+#[derive(Debug, Default, Serialize)]
+pub struct UnsavedRecords {
+    #[serde(rename = "not_backed_up", skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<UnsavedRange>,
+    /// The backed-up partitions whose unsaved ranges are unknown, because a leader does not respond.
+    #[serde(skip)]
+    unchecked: Vec<PartitionName>,
+}
+
+impl UnsavedRecords {
+    /// Drops the findings on the partitions that are not selected.
+    pub fn retain(&mut self, is_selected: impl Fn(&PartitionName) -> bool) {
+        self.ranges.retain(|range| is_selected(&range.partition));
+        self.unchecked.retain(is_selected);
+    }
+
+    /// Describes the loss, if there may be any.
+    pub fn describe(&self) -> Option<String> {
+        let mut by_cause: SortedMap<Cause, Vec<String>> = SortedMap::new();
+        for UnsavedRange { partition, first_offset, last_offset, cause } in &self.ranges {
+            by_cause
+                .entry(*cause)
+                .or_default()
+                .push(format!("{partition} (offsets {first_offset} to {last_offset})"));
+        }
+        let mut losses = Vec::from_iter(by_cause.into_iter().map(|(cause, names)| {
+            let is_certain = matches!(cause, Cause::OpenTransaction | Cause::UploadsDisabled);
+            let verdict =
+                if is_certain { "no restore will bring back" } else { "a restore may not bring back" };
+            format!("{verdict} {}: {}", format_name_list(&names), cause.explanation())
+        }));
+        let unchecked = distinct(&Vec::from_iter(self.unchecked.iter().map(|name| name.topic.clone())));
+        if !unchecked.is_empty() {
+            losses.push(format!(
+                "the backup of {} was not checked, because a leader does not respond: a restore may lack the latest records",
+                format_name_list(&unchecked)
+            ));
+        }
+        (!losses.is_empty()).then(|| losses.join("; "))
+    }
+}
+
+/// The responses of the leaders of backed-up partitions.
+#[derive(Default)]
+struct LeaderOffsets {
+    logs: Vec<LogOffsets>,
+    unchecked: Vec<PartitionName>,
 }
 
 /// The offsets of a backed-up partition on its leader.
@@ -124,27 +180,33 @@ impl LogOffsets {
     }
 }
 
-/// Predicts the ranges that the last backup of `topics` will lack. Omits partitions whose leader does not respond in
-/// time, because such a topic must remain deletable.
-pub async fn find(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
-    let Ok(Some(logs)) = timeout(SEARCH_TIMEOUT, query_logs(cluster, topics)).await else {
-        return Vec::new();
+/// Predicts the ranges that the last backup of `topics` will lack. Waits only briefly for the leaders, because a topic
+/// without leaders must remain deletable.
+pub async fn find(cluster: &Client, topics: &[String]) -> UnsavedRecords {
+    let status = match query_status(cluster, &BackupControlRequest::AuditedStatus).await {
+        // The audit of a large store can outlast the timeout.
+        Err(Cause::ControllerTimeout) => query_status(cluster, &BackupControlRequest::Status).await,
+        status => status,
     };
-    let status = query_status(cluster).await;
-    let missing = match send(cluster, &BackupControlRequest::AuditedStatus).await {
-        Ok(BackupControlReply::Status(audited)) => audited.missing,
-        _ => Vec::new(),
-    };
-    logs.iter().filter_map(|log| log.lost_with(&missing).or_else(|| log.predict(&status))).collect()
+    let LeaderOffsets { logs, unchecked } = query_leaders(cluster, topics, status.as_ref().ok()).await;
+    if logs.is_empty() {
+        return UnsavedRecords { ranges: Vec::new(), unchecked };
+    }
+    let missing = status.as_ref().map(|status| status.missing.clone()).unwrap_or_default();
+    let status = check_writable(cluster, status).await;
+    let ranges = logs.iter().filter_map(|log| log.lost_with(&missing).or_else(|| log.predict(&status)));
+    UnsavedRecords { ranges: ranges.collect(), unchecked }
 }
 
 /// Like [`find`], but first backs up the pending records, and so also finds the failures that only an upload reveals.
 /// In the time that the upload leaves, the cluster replaces the objects that the store has lost.
-pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
-    let Ok(Some(logs)) = timeout(SEARCH_TIMEOUT, query_logs(cluster, topics)).await else {
-        return Vec::new();
-    };
-    let mut status = query_status(cluster).await;
+pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> UnsavedRecords {
+    let status = query_status(cluster, &BackupControlRequest::Status).await;
+    let LeaderOffsets { logs, unchecked } = query_leaders(cluster, topics, status.as_ref().ok()).await;
+    if logs.is_empty() {
+        return UnsavedRecords { ranges: Vec::new(), unchecked };
+    }
+    let mut status = check_writable(cluster, status).await;
     let mut failure = None;
     let started_at = Instant::now();
     if status.as_ref().is_ok_and(|status| logs.iter().any(|log| log.pending_from(status).is_some())) {
@@ -152,7 +214,7 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<Unsav
             .await
             .ok()
             .and_then(Result::err);
-        status = query_status(cluster).await;
+        status = check_writable(cluster, query_status(cluster, &BackupControlRequest::Status).await).await;
     }
     let mut missing = Vec::new();
     if status.is_ok()
@@ -162,7 +224,7 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<Unsav
     {
         missing = unrepaired;
     }
-    Vec::from_iter(logs.iter().filter_map(|log| {
+    let ranges = logs.iter().filter_map(|log| {
         if let Some(lost) = log.lost_with(&missing) {
             return Some(lost);
         }
@@ -170,65 +232,61 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<Unsav
             Some(offset) => log.unsaved_from(offset, failure.unwrap_or(Cause::UploadIncomplete)),
             None => log.predict(&status),
         }
-    }))
+    });
+    UnsavedRecords { ranges: ranges.collect(), unchecked }
 }
 
-/// Returns a warning about those backed-up `topics` whose unsaved ranges are unknown, because a leader does not respond.
-pub async fn describe_unchecked(cluster: &Client, topics: &[String]) -> Option<String> {
-    let Ok(BackupControlReply::Status(status)) = send(cluster, &BackupControlRequest::Status).await else {
-        return None;
-    };
-    let deadline = Instant::now() + SEARCH_TIMEOUT;
+/// Queries each topic separately, so that an unresponsive leader leaves only its own topics unchecked.
+async fn query_leaders(
+    cluster: &Client,
+    topics: &[String],
+    status: Option<&BackupOverview>,
+) -> LeaderOffsets {
     let mut queries = JoinSet::new();
-    for topic in
-        status.topics.into_iter().filter(|topic| topic.is_upload_enabled && topics.contains(&topic.name))
-    {
-        let cluster = cluster.clone();
-        queries.spawn(async move {
-            let indexes = (0..).take(topic.backup_ends.len());
-            let partitions = Vec::from_iter(indexes.map(|index| PartitionName::new(&topic.name, index)));
-            let ends = timeout_at(deadline, offsets::list(&cluster, &partitions, LATEST)).await;
-            let is_checked = matches!(ends, Ok(Ok(ends)) if ends.len() == partitions.len());
-            (!is_checked).then_some(topic.name)
-        });
+    for name in distinct(topics) {
+        let topic = status.and_then(|status| status.topics.iter().find(|topic| topic.name == name));
+        queries.spawn(query_topic(cluster.clone(), name, topic.cloned()));
     }
-    let mut unchecked = Vec::from_iter(queries.join_all().await.into_iter().flatten());
-    unchecked.sort();
-    (!unchecked.is_empty()).then(|| {
-        format!(
-            "the backup of {} was not checked, because a leader does not respond: a restore may lack the latest records",
-            format_name_list(&unchecked)
-        )
-    })
+    let mut all = LeaderOffsets::default();
+    for found in queries.join_all().await {
+        all.logs.extend(found.logs);
+        all.unchecked.extend(found.unchecked);
+    }
+    all.logs.sort_by(|a, b| a.partition.cmp(&b.partition));
+    all.unchecked.sort();
+    all
 }
 
-/// Returns the end of the uploads of each partition of `topics`. The result is empty if the cluster has no store.
-async fn query_uploads(cluster: &Client, topics: &[String]) -> SortedMap<PartitionName, Option<i64>> {
-    let tiers = tiers::of_topics(cluster, topics).await;
+async fn query_topic(cluster: Client, name: String, status: Option<TopicBackupStatus>) -> LeaderOffsets {
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+    let tiers = timeout_at(deadline, tiers::of_topics(&cluster, std::slice::from_ref(&name))).await;
     let mut uploads =
-        SortedMap::from_iter(tiers.into_iter().map(|(name, tiers)| (name, tiers.store_end_offset)));
-    let has_unreported_topic = topics.iter().any(|topic| uploads.keys().all(|name| name.topic != *topic));
-    // A leader reports nothing for a partition whose uploads have never been on.
-    if has_unreported_topic
-        && let Ok(BackupControlReply::Status(status)) = send(cluster, &BackupControlRequest::Status).await
-    {
-        for topic in
-            status.topics.iter().filter(|topic| !topic.is_upload_enabled && topics.contains(&topic.name))
-        {
-            for (saved, index) in topic.backup_ends.iter().zip(0..) {
-                uploads.entry(PartitionName::new(&topic.name, index)).or_insert(saved.map(|(end, _)| end.0));
+        SortedMap::from_iter(tiers.into_iter().flatten().map(|(name, tiers)| (name, tiers.store_end_offset)));
+    let mut unchecked = SortedSet::from_iter(uploads.keys().cloned());
+    if let Some(status) = status {
+        for (saved, index) in status.backup_ends.iter().zip(0..) {
+            let partition = PartitionName::new(&name, index);
+            if status.is_upload_enabled || saved.is_some_and(|(end, _)| end.0 > 0) {
+                unchecked.insert(partition.clone());
+            }
+            // A leader reports nothing for a partition whose uploads have never been on.
+            if !status.is_upload_enabled {
+                uploads.entry(partition).or_insert(saved.map(|(end, _)| end.0));
             }
         }
     }
-    uploads
+    let logs = timeout_at(deadline, query_logs(&cluster, uploads)).await.ok().flatten().unwrap_or_default();
+    for log in &logs {
+        unchecked.remove(&log.partition);
+    }
+    LeaderOffsets { logs, unchecked: unchecked.into_iter().collect() }
 }
 
-/// Returns `None` if the cluster has no store, or a query fails.
-async fn query_logs(cluster: &Client, topics: &[String]) -> Option<Vec<LogOffsets>> {
-    let uploads = query_uploads(cluster, topics).await;
-    if uploads.is_empty() {
-        return None;
-    }
+/// Queries the partitions in `uploads`, which holds the end of each one's uploads. Returns `None` if a query fails.
+async fn query_logs(
+    cluster: &Client,
+    uploads: SortedMap<PartitionName, Option<i64>>,
+) -> Option<Vec<LogOffsets>> {
     let backed_up = Vec::from_iter(uploads.keys().cloned());
     let starts = offsets::list(cluster, &backed_up, EARLIEST).await.ok()?;
     // In the opposite order, a record appended between the queries would look like an open transaction.
@@ -248,11 +306,19 @@ async fn query_logs(cluster: &Client, topics: &[String]) -> Option<Vec<LogOffset
     Some(logs.collect())
 }
 
-/// Returns the state of the backups, or the reason why the cluster may be unable to write another.
-async fn query_status(cluster: &Client) -> Result<BackupOverview, Cause> {
-    let BackupControlReply::Status(status) = send(cluster, &BackupControlRequest::Status).await? else {
-        return Err(Cause::StoreUnavailable);
-    };
+async fn query_status(cluster: &Client, request: &BackupControlRequest) -> Result<BackupOverview, Cause> {
+    match send(cluster, request).await? {
+        BackupControlReply::Status(status) => Ok(status),
+        _ => Err(Cause::StoreUnavailable),
+    }
+}
+
+/// Returns `status`, or the reason why the cluster may be unable to write another backup.
+async fn check_writable(
+    cluster: &Client,
+    status: Result<BackupOverview, Cause>,
+) -> Result<BackupOverview, Cause> {
+    let status = status?;
     // The controller notices a takeover only at its next periodic check.
     let owner_query = BackupControlRequest::Reclaim { expected_generation: None, execute: false };
     if let Ok(BackupControlReply::Owner(owner)) = send(cluster, &owner_query).await
@@ -282,28 +348,10 @@ async fn back_up(cluster: &Client, topics: &[String], mode: BackupMode) -> Resul
 async fn send(cluster: &Client, command: &BackupControlRequest) -> Result<BackupControlReply, Cause> {
     let request = command.to_restore_request();
     let sending = async { cluster.any().await?.restore(&request).await };
-    let Ok(Ok(response)) = timeout(SEARCH_TIMEOUT, sending).await else {
-        return Err(Cause::StoreUnavailable);
-    };
+    let response = timeout(SEARCH_TIMEOUT, sending).await.map_err(|_| Cause::ControllerTimeout)?;
+    let response = response.map_err(|_| Cause::StoreUnavailable)?;
     if response.error_code == ErrorCode::ClusterAuthorizationFailed {
         return Err(Cause::Unauthorized);
     }
     BackupControlReply::decode(&response.survey).ok_or(Cause::StoreUnavailable)
-}
-
-/// Describes the loss of `ranges`, if there are any.
-pub fn describe(ranges: &[UnsavedRange]) -> Option<String> {
-    let mut by_cause: SortedMap<Cause, Vec<String>> = SortedMap::new();
-    for UnsavedRange { partition, first_offset, last_offset, cause } in ranges {
-        by_cause
-            .entry(*cause)
-            .or_default()
-            .push(format!("{partition} (offsets {first_offset} to {last_offset})"));
-    }
-    let losses = Vec::from_iter(by_cause.into_iter().map(|(cause, names)| {
-        let is_certain = matches!(cause, Cause::OpenTransaction | Cause::UploadsDisabled);
-        let verdict = if is_certain { "no restore will bring back" } else { "a restore may not bring back" };
-        format!("{verdict} {}: {}", format_name_list(&names), cause.explanation())
-    }));
-    (!losses.is_empty()).then(|| losses.join("; "))
 }

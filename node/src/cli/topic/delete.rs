@@ -9,7 +9,7 @@ use highwater_command_support::output::note;
 use highwater_operations::CliError;
 use highwater_operations::change::IfMissing;
 use highwater_operations::topics::delete::{Deleted, delete, preview};
-use highwater_operations::topics::unsaved::{self, UnsavedRange};
+use highwater_operations::topics::unsaved::{self, UnsavedRecords};
 use serde::Serialize;
 
 /// Flags of `highwater topic delete`.
@@ -38,8 +38,8 @@ pub(in crate::cli) struct DeleteArgs {
 struct DeletionReport<'a> {
     #[serde(flatten)]
     outcome: &'a Deleted,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    not_backed_up: Vec<UnsavedRange>,
+    #[serde(flatten)]
+    not_backed_up: UnsavedRecords,
 }
 
 /// Deletes the topics, or none if one of them fails validation.
@@ -51,24 +51,16 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             losses.check()?;
             losses.check_consumers(&cluster).await?;
         }
-        let search = async {
-            if mode.is_dry_run() {
-                unsaved::find(&cluster, &args.topics).await
-            } else {
-                unsaved::find_after_upload(&cluster, &args.topics).await
-            }
-        };
-        let (not_backed_up, unchecked) =
-            tokio::join!(search, unsaved::describe_unchecked(&cluster, &args.topics));
-        unchecked.into_iter().for_each(note);
         if mode.is_dry_run() {
+            let not_backed_up = unsaved::find(&cluster, &args.topics).await;
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
             return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up, losses));
         }
+        let not_backed_up = unsaved::find_after_upload(&cluster, &args.topics).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
         Ok((outcome, failures, not_backed_up, losses))
     })?;
-    not_backed_up.retain(|range| outcome.deleted.contains(&range.partition.topic));
+    not_backed_up.retain(|partition| outcome.deleted.contains(&partition.topic));
     let report = DeletionReport { outcome: &outcome, not_backed_up };
     if !outcome.deleted.is_empty() || !outcome.missing.is_empty() {
         output.print_change(mode, &report, |_| {
@@ -80,7 +72,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         })?;
     }
     losses.warnings(&outcome.deleted).into_iter().for_each(note);
-    if let Some(loss) = unsaved::describe(&report.not_backed_up) {
+    if let Some(loss) = report.not_backed_up.describe() {
         let after_deletion = "their producers must send them again; `highwater backup now TOPIC` before a deletion saves them, or names the obstacle";
         note(format!("{loss}\n  {}", mode.wording(after_deletion, unsaved::REMEDY)));
     }

@@ -66,7 +66,7 @@ pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
         Ok(trimmed)
     })?;
     output.print_change(args.execute.mode(), &trimmed, human)?;
-    if let Some(loss) = unsaved::describe(&trimmed.not_backed_up) {
+    if let Some(loss) = trimmed.unsaved.describe() {
         note(if trimmed.executed { loss } else { format!("{loss}\n  {}", unsaved::REMEDY) });
     }
     if !trimmed.executed && !output.is_json() {

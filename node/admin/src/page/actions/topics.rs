@@ -188,7 +188,7 @@ impl Action for Empty {
         options.require_confirmation(&self.topic)?;
         let trimmed =
             trim(&client(viewer)?, &all_partitions(&self.topic), Before::End, options.execute).await?;
-        let unsaved_loss = unsaved::describe(&trimmed.not_backed_up);
+        let unsaved_loss = trimmed.unsaved.describe();
         if options.execute {
             let suffix = unsaved_loss.map(|loss| format!("; {loss}")).unwrap_or_default();
             return Ok(Outcome::new(format!("deleted {}{suffix}", trimmed.loss())));
@@ -226,7 +226,7 @@ impl Action for Delete {
         let topic = &self.topic;
         options.require_confirmation(topic)?;
         let cluster = client(viewer)?;
-        let unsaved_loss = unsaved::describe(&unsaved::find(&cluster, std::slice::from_ref(topic)).await);
+        let unsaved_loss = unsaved::find(&cluster, std::slice::from_ref(topic)).await.describe();
         if options.execute {
             into_result(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
             let suffix = unsaved_loss.map(|loss| format!("; {loss}")).unwrap_or_default();
