@@ -2,6 +2,7 @@
 
 mod acls;
 mod audit;
+mod deletion;
 mod overview;
 mod sessions;
 

@@ -1,0 +1,29 @@
+//! The web UI's warnings before a topic's deletion.
+
+use super::{Serve, Tab, assert_contains};
+use serde_json::json;
+
+#[test]
+fn a_deletion_names_a_backup_that_cannot_be_checked() {
+    let root = tempfile::tempdir().unwrap();
+    let serve = |data: &str| {
+        Serve::at(&root.path().join(data))
+            .set(&format!("highwater.tiering.url=file://{}", root.path().join("store").display()))
+            .set("highwater.tiering.backup=true")
+    };
+    let one = serve("one")
+        .args(["--admin", "127.0.0.1:0", "--admin-write"])
+        .set("highwater.admin.password=secret")
+        .start();
+    let controllers = format!("1@{}", one.ready_value("peer").unwrap());
+    let two = serve("two").args(["--node-id", "2", "--initial-controllers", &controllers]).start();
+    one.command("topic create words --partitions 2 --replication-factor 1");
+    one.command("backup now");
+    two.stop_cleanly();
+
+    let request = json!({ "topic": "words", "confirm": "words" });
+    let (status, outcome) =
+        Tab::unauthenticated(&one).with("Authorization: Bearer secret").act("delete-topic", request);
+    assert_eq!(status, 200, "{outcome}");
+    assert_contains(&outcome.to_string(), &["the backup of words was not checked"]);
+}
