@@ -296,7 +296,8 @@ impl BackupControlReply {
             && !rest.is_empty()
         {
             let (age, tail) = postcard::take_from_bytes(rest).ok()?;
-            (status.audit_age_ms, rest) = (Some(age), tail);
+            status.audit_age_ms = Some(age);
+            rest = tail;
         }
         if let Self::Status(BackupOverview { are_deletions_withheld, .. })
         | Self::Owner(OwnershipReport { are_deletions_withheld, .. }) = &mut reply

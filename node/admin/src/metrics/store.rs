@@ -93,7 +93,8 @@ impl MetricsWriter<'_> {
     }
 
     fn paused_uploads(&mut self, node: &Node) -> fmt::Result {
-        let (image, config) = (node.image(), node.broker_config());
+        let image = node.image();
+        let config = node.broker_config();
         let mut by_topic: SortedMap<Arc<str>, u64> = SortedMap::new();
         for partition in &node.partition_table().all() {
             if let Some(bytes) = paused_upload_bytes(partition, &image, &config.tiering) {
