@@ -3,11 +3,14 @@
 
 use crate::copy::BatchFingerprint;
 use crate::deletion::SourceLogs;
-use crate::promotion_points::copied_ends;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::plan::mirrored_topics;
+use crate::promotion_points::{PromotionPoints, copied_ends, foreign_copy_finding};
+use crate::selection::MirrorSelection;
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
-use highwater_core::metadata::{MetadataImage, PlanContext, Topic};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, PlanContext, Topic};
 use std::ops::Range;
 
 /// Why the source has not confirmed the content of a partition.
@@ -64,6 +67,46 @@ pub fn plan_checks(
     });
     // Below level 8, another broker may be unable to decode the request for a batch.
     checks.filter(|it| image.supports_redundancy() || it.leader == Some(context.node)).collect()
+}
+
+/// Returns the writable topics whose copied records must be those of the source of `mirror`. A clone of the source has
+/// the same cluster id and topic ids, so only the records reveal that a topic was promoted in a rehearsal.
+pub fn migrated_topics(image: &MetadataImage, mirror: &str, selection: &MirrorSelection) -> Vec<String> {
+    let mut names = PromotionPoints::of_other_stages(image, mirror, selection).topics();
+    for (topic, copy) in mirrored_topics(image, mirror) {
+        if matches!(copy.phase, MirrorPhase::Promoted(_)) && !selection.is_topic_excluded(&topic.name) {
+            names.push(topic.name.to_string());
+        }
+    }
+    names
+}
+
+/// Reports one of the [`migrated_topics`] if the source has not confirmed its content. A batch that cannot be read
+/// causes only a note, because retention in the target eventually deletes all copied batches.
+pub fn content_finding(mirror: &str, topic: &Topic, source: &SourceLogs) -> Option<MirrorFinding> {
+    let partition_with = |mismatch| {
+        let mut mismatches = source.mismatches.iter();
+        mismatches.find(|(id, it)| id.topic_id == topic.id && **it == mismatch).map(|(id, _)| id.partition.0)
+    };
+    if let Some(partition) = partition_with(ContentMismatch::Diverged) {
+        let evidence = format!("partition {partition} has other records at the source than were copied");
+        return Some(foreign_copy_finding(mirror, &topic.name, &evidence));
+    }
+    let (verdict, reason) = match &source.failure {
+        Some(failure) => (FindingVerdict::Unknown, failure.trim_end_matches('.').to_owned()),
+        None => {
+            let partition = partition_with(ContentMismatch::Unknown)?;
+            (
+                FindingVerdict::Note,
+                format!("the last copied batch of partition {partition} is deleted or unreadable"),
+            )
+        }
+    };
+    let text = format!(
+        "its copied records were not compared with the source's: {reason}. `highwater mirror create {mirror} \
+         --exclude-topics TOPIC` leaves it out."
+    );
+    Some(MirrorFinding::for_topic(verdict, &topic.name, text))
 }
 
 /// Finds the last batch that overlaps `offsets`, in a log that may have gaps. `batch_from` returns the first batch at

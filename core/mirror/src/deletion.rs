@@ -2,6 +2,7 @@
 
 use crate::catalog::SourceTopic;
 use crate::confirmation::ContentMismatch;
+use crate::error::SourceError;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
@@ -28,6 +29,11 @@ pub struct SourceLogs {
 }
 
 impl SourceLogs {
+    /// Returns the outcome of a read that has failed, and thus confirms no offsets.
+    pub fn failed(error: &SourceError) -> Self {
+        Self { failure: Some(error.to_string()), ..Self::default() }
+    }
+
     /// Returns the ends of the topic that was copied, unless the source has deleted or recreated it.
     fn original(&self, topic: &Topic, source_id: TopicId) -> Option<&SourceEnds> {
         self.ends.get(&*topic.name).filter(|it| it.id == source_id || source_id == TopicId::ZERO)

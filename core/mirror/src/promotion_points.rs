@@ -106,7 +106,9 @@ impl PromotionPoints {
         if !is_recreated
             && let Some(partition) = ends.position(|(current, end)| current.high_watermark < *end)
         {
-            return Some(shorter_source_finding(mirror, topic, partition));
+            let evidence =
+                format!("partition {partition} ends earlier at the source than it did at the promotion");
+            return Some(foreign_copy_finding(mirror, topic, &evidence));
         }
         let (partition, end) = source.partitions.iter().enumerate().find_map(|(index, current)| {
             let end = if is_recreated { Some(Offset::ZERO) } else { copy.end(index) };
@@ -160,13 +162,11 @@ impl PromotionPoints {
     }
 }
 
-/// Reports a promoted topic whose `partition` ends earlier at the source than it did at the promotion. The source is then
-/// another copy of that cluster or was rolled back, and may have other records at the same offsets.
-fn shorter_source_finding(mirror: &str, topic: &str, partition: usize) -> MirrorFinding {
+/// Reports a writable topic whose copied records, as `evidence` shows, are not those that the source has now.
+pub(crate) fn foreign_copy_finding(mirror: &str, topic: &str, evidence: &str) -> MirrorFinding {
     let text = format!(
-        "partition {partition} ends earlier at the source than it did at the promotion, so this copy may come from a \
-         clone of the source, or the source was rolled back. To keep this copy, run `highwater mirror create {mirror} \
-         --exclude-topics {topic}`. {}",
+        "{evidence}, so this copy may come from a clone of the source, or the source was rolled back. To keep this \
+         copy, run `highwater mirror create {mirror} --exclude-topics {topic}`. {}",
         recopy_advice(mirror, topic)
     );
     MirrorFinding::for_topic(FindingVerdict::Differs, topic, text)

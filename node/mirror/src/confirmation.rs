@@ -1,4 +1,4 @@
-//! Reads the batches that [`highwater_mirror::confirmation`] compares before a deletion.
+//! Reads the batches that [`highwater_mirror::confirmation`] compares before a deletion, and in migrated topics.
 
 use crate::source::SourceClient;
 use crate::{MirrorRun, MirrorService};
@@ -6,13 +6,17 @@ use futures_util::future::join_all;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::confirmation::{ContentCheck, ContentMismatch, last_batch_in, plan_checks};
+use highwater_mirror::confirmation::{
+    ContentCheck, ContentMismatch, content_finding, last_batch_in, migrated_topics, plan_checks,
+};
 use highwater_mirror::copy::BatchFingerprint;
 use highwater_mirror::deletion::SourceLogs;
 use highwater_mirror::error::SourceError;
+use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorBrokerReply, MirrorBrokerRequest};
 use highwater_mirror::plan::is_tiered;
 use highwater_mirror::status::PartitionReports;
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,6 +34,23 @@ const FETCH_BYTES_MAX: i32 = 16 << 20;
 type Probe<'a> = (&'a ContentCheck, BatchFingerprint);
 
 impl MirrorService {
+    /// Reports the migrated topics whose copied records the source does not confirm.
+    pub(crate) async fn content_findings(
+        self: &Arc<Self>,
+        run: &MirrorRun,
+    ) -> Result<Vec<MirrorFinding>, SourceError> {
+        let image = self.host.image();
+        let names = migrated_topics(&image, &run.name, run.source()?.1);
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Writable topics have no copiers, and thus no reports.
+        let logs = self.confirm_records(run, &names, &PartitionReports::new()).await;
+        let logs = logs.unwrap_or_else(|error| SourceLogs::failed(&error));
+        let topics = names.iter().filter_map(|name| image.topic(name));
+        Ok(topics.filter_map(|topic| content_finding(&run.name, topic, &logs)).collect())
+    }
+
     /// Reads the source's offsets in `topics`, and compares its content with the target's.
     pub(crate) async fn confirm_records(
         self: &Arc<Self>,
@@ -133,6 +154,13 @@ async fn compare(
                 let index = probes
                     .iter()
                     .position(|(it, _)| it.id.partition.0 == data.partition_index && it.topic == topic.topic);
+                // A retry cannot succeed, and would delay a promotion.
+                if let Some(index) = index
+                    && data.error_code == ErrorCode::TopicAuthorizationFailed
+                {
+                    probes.remove(index);
+                    continue;
+                }
                 let header = data.records.and_then(|bytes| BatchHeader::parse(&bytes).ok());
                 if let Some((index, header)) = index.zip(header) {
                     let (check, batch) = probes.remove(index);

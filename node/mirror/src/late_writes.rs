@@ -5,6 +5,7 @@ use crate::source::{EndOffsetsError, SourceClient};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::{MetadataImage, MirrorPhase};
 use highwater_core::sorted::SortedMap;
+use highwater_mirror::confirmation::migrated_topics;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::plan;
@@ -24,6 +25,8 @@ pub(crate) struct LateWrites {
     unreadable: Vec<MirrorFinding>,
     /// The findings for the topics that other mirrors have made writable.
     pub(crate) earlier_stages: Vec<MirrorFinding>,
+    /// The findings of the last comparison of the migrated topics' batches with the source's.
+    pub(crate) content: Vec<MirrorFinding>,
 }
 
 impl LateWrites {
@@ -37,12 +40,15 @@ impl LateWrites {
     ) -> Result<Self, SourceError> {
         let points = PromotionPoints::of_other_stages(image, name, selection);
         let earlier_stages = source.late_write_findings(name, &points).await?;
+        let migrated = migrated_topics(image, name, selection);
+        let is_migrated = |topic: &str| migrated.iter().any(|it| it == topic);
+        let content = previous.content.iter().filter_map(|it| it.restricted_to(is_migrated)).collect();
         let mut writable = plan::mirrored_topics(image, name);
         writable.retain(|(_, copy)| copy.phase.is_writable());
         let names = Vec::from_iter(writable.iter().map(|(topic, _)| topic.name.to_string()));
         let source_ends = match image.mirrors().get(name) {
             Some(mirror) if !names.is_empty() => source.end_offsets_of(&mirror.cluster_id, &names).await?,
-            _ => return Ok(Self { earlier_stages, ..Self::default() }),
+            _ => return Ok(Self { earlier_stages, content, ..Self::default() }),
         };
         let mut late_offsets = SortedMap::new();
         let mut unreadable = Vec::new();
@@ -83,7 +89,7 @@ impl LateWrites {
                 late_offsets.insert(topic.id, offsets);
             }
         }
-        Ok(Self { late_offsets, unreadable, earlier_stages })
+        Ok(Self { late_offsets, unreadable, earlier_stages, content })
     }
 
     pub(crate) fn late_offset_count(&self, id: TopicId) -> i64 {
@@ -106,7 +112,7 @@ impl LateWrites {
         self.late_offsets
             .iter()
             .filter_map(finding)
-            .chain(self.unreadable.iter().chain(&self.earlier_stages).cloned())
+            .chain(self.unreadable.iter().chain(&self.earlier_stages).chain(&self.content).cloned())
             .collect()
     }
 }

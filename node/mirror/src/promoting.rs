@@ -283,7 +283,8 @@ impl MirrorService {
         self.refresh_schema_conflicts(run, pending).await;
         let mut findings = syncing::run_round(self, run, round).await?;
         findings.extend(self.schema_findings(run));
-        findings.extend_from_slice(&run.syncing.last_round.lock().late_writes.earlier_stages);
+        let late_writes = run.syncing.last_round.lock().late_writes.clone();
+        findings.extend(late_writes.earlier_stages.into_iter().chain(late_writes.content));
         let image = self.host.image();
         let mirrored_names = SortedSet::from_iter(
             plan::mirrored_topics(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name),

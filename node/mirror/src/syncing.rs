@@ -293,6 +293,12 @@ async fn check_late_writes(
     let mut late_writes =
         LateWrites::read(run.source()?, &mirrors.host.image(), &run.name, &previous).await?;
     late_writes.earlier_stages.extend(mirrors.trimmed_topic_findings(run).await?);
+    // Comparing batches costs a fetch for each partition, so periodic rounds do it only until it has succeeded once.
+    let is_compared = state.late_writes_checked_at.is_some()
+        && late_writes.content.iter().all(|it| it.verdict != FindingVerdict::Unknown);
+    if round_kind != SyncRoundKind::Regular || !is_compared {
+        late_writes.content = mirrors.content_findings(run).await?;
+    }
     run.syncing.last_round.lock().late_writes = late_writes;
     state.late_writes_checked_at = Some(Instant::now());
     Ok(())
