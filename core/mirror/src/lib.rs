@@ -9,6 +9,7 @@
 //! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
 //! | [`ownership`] | which cluster controls an ACL or a subject | the active controller |
+//! | [`schema_levels`] | which compatibility levels are the target's own | the active controller |
 //! | [`offsets`], [`share_usage`] | which group offsets are copied | the active controller |
 //! | [`rollback`], [`saved_offsets`] | which group offsets outlive a deleted copy | the active controller |
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
@@ -40,6 +41,7 @@ pub mod promotion_points;
 pub mod rollback;
 pub mod saved_offsets;
 pub mod schema_deletions;
+pub mod schema_levels;
 pub mod selection;
 pub mod settings;
 pub mod share_usage;

@@ -76,31 +76,6 @@ impl NewerVersions {
     }
 }
 
-/// A compatibility level that differs from the source's, although all promoted topics have been deleted.
-#[derive(Debug)]
-pub struct LeftoverLevel {
-    /// The subject's name, or `None` for the global level.
-    pub subject: Option<String>,
-    /// The level that applies at the source.
-    pub source_level: String,
-}
-
-impl LeftoverLevel {
-    /// Returns the finding that asks the operator to change or accept the level.
-    pub fn finding(&self) -> MirrorFinding {
-        let (owner, argument) = match &self.subject {
-            Some(subject) => (format!("the subject {subject}"), format!(" {subject}")),
-            None => ("the schema registry".to_owned(), String::new()),
-        };
-        let text = format!(
-            "The compatibility level of {owner} differs from the source's, and no promoted topic remains here. To \
-             match the source, run `highwater schema level{argument} --set {}`.",
-            self.source_level
-        );
-        MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
-    }
-}
-
 /// Returns the reasons why a mirror topic cannot be promoted (made writable) yet, as messages for the operator.
 /// The list is empty if all of these conditions hold:
 ///

@@ -15,12 +15,13 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
+pub use highwater_mirror::promotion::NewerVersions;
 use highwater_mirror::promotion::registry_mode_finding;
-pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
     deferred_conflict_finding, deleted_subjects_finding, unresolved_ids_finding,
 };
+pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
 use highwater_mirror::selection::is_topic_left_out;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -58,8 +59,10 @@ pub struct SchemaReport {
     pub conflicts: Vec<SchemaConflict>,
     /// The subjects that no promoted topic needs, and whose latest version exists only in the target.
     pub newer_versions: Vec<NewerVersions>,
-    /// The shared levels that still differ from the source after a complete rollback.
-    pub leftover_levels: Vec<LeftoverLevel>,
+    /// The levels that differ from the source's, because of a local change or after a complete rollback.
+    pub level_differences: Vec<LevelDifference>,
+    /// The level that each scope has now got from the source, or `None` if it has got none.
+    pub copied_levels: Vec<(String, Option<String>)>,
     /// The versions of shared subjects that only one cluster has deleted after a complete rollback.
     pub leftover_deletions: Vec<LeftoverDeletion>,
     /// The subjects that several stages may use, and that only the target has soft-deleted entirely.
@@ -96,7 +99,12 @@ pub trait SchemaCopier: Send {
     fn is_local(&self) -> RegistryFuture<'_, bool>;
 
     /// Reads the entire source registry, and updates the target registry to match, as far as `topics` allows.
-    fn copy(&mut self, topics: TargetTopics) -> RegistryFuture<'_, Result<SchemaReport, String>>;
+    /// Keeps the target's compatibility levels that differ from `levels`.
+    fn copy(
+        &mut self,
+        topics: TargetTopics,
+        levels: CopiedLevels,
+    ) -> RegistryFuture<'_, Result<SchemaReport, String>>;
 }
 
 /// The state that a mirror's task for copying schemas shares with mirror commands, and the notifier that wakes
@@ -351,18 +359,33 @@ async fn run_round(
     if !has_updates && !run.schemas.state.lock().is_due(Instant::now(), interval) {
         return Ok(());
     }
-    let topics = TargetTopics::new(&mirrors.host.image(), &run.mirror.cluster_id);
+    let image = mirrors.host.image();
+    let cluster_id = &run.mirror.cluster_id;
+    let report =
+        copier.copy(TargetTopics::new(&image, cluster_id), CopiedLevels::new(&image, cluster_id)).await?;
+    let record_levels =
+        |image: &MetadataImage| CopiedLevels::record(image, cluster_id, &report.copied_levels);
+    if !record_levels(&mirrors.host.image()).is_empty() {
+        mirrors.commit(|image| Ok((record_levels(image), ()))).await.map_err(|error| error.message)?;
+    }
+    publish_report(mirrors, run, report, started_at);
+    Ok(())
+}
+
+/// Makes the outcome of the full copy that began at `started_at` available to the mirror's commands.
+fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport, started_at: Instant) {
     let SchemaReport {
         mut conflicts,
         newer_versions,
-        leftover_levels,
+        level_differences,
+        copied_levels: _,
         leftover_deletions,
         deleted_subjects,
         staged_deletions,
         unresolved_ids,
         deviations,
         restrictive_mode,
-    } = copier.copy(topics).await?;
+    } = report;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
         conflicts.push(SchemaConflict {
@@ -379,7 +402,7 @@ async fn run_round(
     }
     state.conflicts = conflicts;
     state.decisions = newer_versions.iter().map(NewerVersions::finding).collect();
-    state.decisions.extend(leftover_levels.iter().map(LeftoverLevel::finding));
+    state.decisions.extend(level_differences.iter().map(LevelDifference::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
     state.decisions.extend(deleted_subjects_finding(&deleted_subjects));
     state.decisions.extend(mode_finding);
@@ -387,7 +410,6 @@ async fn run_round(
     state.notes = staged_deletions.findings();
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
-    Ok(())
 }
 
 /// Whether the mirror exists and may copy schemas. A paused mirror copies them only at a command's request.

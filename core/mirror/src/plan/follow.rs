@@ -31,7 +31,7 @@ pub const NEW_TOPICS_MAX: usize = 200;
 
 /// Planning stops adding changes to a batch of metadata records once the batch has this many records, because
 /// the controller does nothing else while it plans.
-pub(super) const RECORDS_MAX: usize = 5000;
+pub(crate) const RECORDS_MAX: usize = 5000;
 
 const SETTINGS_REMEDY: &str = "--exclude-settings leaves a setting out.";
 const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \

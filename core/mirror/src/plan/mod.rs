@@ -29,6 +29,7 @@ pub use definition::{
     DELETED_TOPICS_PREFIX, check_definition, create, declare_standby, delete, deletion_notes, set_options,
     still_copying_rejection, unfence_command,
 };
+pub(crate) use follow::RECORDS_MAX;
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
 pub(crate) use history::source_record;
 pub use history::{HISTORY_SAVED_PREFIX, forget, history_notes, record_schema_conflicts};

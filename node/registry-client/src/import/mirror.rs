@@ -4,12 +4,11 @@ use super::gap::GAP_SUBJECT;
 use super::ids::try_import_id;
 use super::pass::{Effect, Pass, guid_of, is_identical};
 use super::plan::IMPORT;
-use super::settings::Settings;
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    LeftoverDeletion, LeftoverLevel, LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict,
+    CopiedLevels, LeftoverDeletion, LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict,
     SchemaCopier, SchemaReport, StagedDeletions, TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
@@ -74,7 +73,11 @@ impl Copier {
         }))
     }
 
-    async fn read_and_import(&mut self, topics: TargetTopics) -> Result<SchemaReport, RegistryError> {
+    async fn read_and_import(
+        &mut self,
+        topics: TargetTopics,
+        levels: &CopiedLevels,
+    ) -> Result<SchemaReport, RegistryError> {
         self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
         // The source may be making a gap for a mirror of its own.
         self.contents.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
@@ -87,9 +90,10 @@ impl Copier {
         let is_registry_following = self.import.topics.is_registry_following();
         let has_own_subjects = is_registry_following && self.has_own_subjects().await?;
         if has_own_subjects {
-            self.pin_global_level(&mut permitted);
+            self.import.pin_global_level(&mut permitted);
             permitted.omit_shared_settings(&self.import.present);
         }
+        let kept_levels = self.import.keep_local_levels(levels, &mut permitted).await?;
         let purged = self.import.withhold_purged(&mut permitted).await?;
         let mut referenced = BTreeSet::new();
         let pass = Pass::new(&self.import.target, &permitted, &self.import.present, Effect::Write);
@@ -123,13 +127,14 @@ impl Copier {
         let mut deleted_subjects = self.deleted_shared_subjects();
         deleted_subjects.retain(|name| !purged.contains(name));
         let mut deviations = self.deviations(&failed);
-        if (has_own_subjects || !is_registry_following) && self.has_other_global_level() {
+        if (has_own_subjects || !is_registry_following) && self.import.has_other_global_level() {
             deviations.insert(0, "the global level".to_owned());
         }
         Ok(SchemaReport {
             conflicts: blocking.map(conflict).collect(),
             newer_versions,
-            leftover_levels: self.leftover_levels(),
+            level_differences: self.import.level_differences(&kept_levels),
+            copied_levels: self.import.copied_levels(&permitted, &kept_levels, &failed),
             leftover_deletions: self.leftover_deletions(),
             deleted_subjects,
             staged_deletions: StagedDeletions {
@@ -152,29 +157,6 @@ impl Copier {
             !desired.subjects.contains_key(name) && !topics.may_belong_to_copy(subject::split(name).1)
         };
         Ok(target.subjects(Deleted::Hidden).await?.iter().any(is_own))
-    }
-
-    /// Gives the source's global level to the copied subjects that would otherwise inherit the target's.
-    fn pin_global_level(&self, permitted: &mut Contents) {
-        let Some(global) = global_level(&self.import.desired) else { return };
-        if !self.has_other_global_level() {
-            return;
-        }
-        for (name, subject) in &mut permitted.subjects {
-            let is_copied =
-                self.import.is_following(name) || !self.import.present.subjects.contains_key(name);
-            let inherits = level(&subject.settings).is_none() || subject.settings.inherits(LEVEL);
-            if is_copied && inherits && subject::split(name).0.is_empty() {
-                subject.settings.config.get_or_insert_default().insert(LEVEL.to_owned(), global.into());
-                if let Some(inherited) = &mut subject.settings.inherited {
-                    inherited.remove(LEVEL);
-                }
-            }
-        }
-    }
-
-    fn has_other_global_level(&self) -> bool {
-        global_level(&self.import.desired) != global_level(&self.import.present)
     }
 
     /// Lists the source's ids and GUIDs in `subjects` that the target lacks, or has given to another schema.
@@ -237,28 +219,6 @@ impl Copier {
         }
         found.retain(|it| !it.versions.is_empty());
         Ok(found)
-    }
-
-    /// Returns the global level and those of shared subjects, where they differ after a complete rollback.
-    fn leftover_levels(&self) -> Vec<LeftoverLevel> {
-        let Import { desired, present, topics, .. } = &self.import;
-        if !topics.is_rolled_back() {
-            return Vec::new();
-        }
-        let compare = |subject: Option<&String>, remote: &Settings, local: &Settings| {
-            let context = subject.and_then(|name| desired.contexts.get(subject::split(name).0));
-            let inherited = context.and_then(level).or(global_level(desired));
-            let source_level = level(remote).or(inherited)?;
-            (level(local).or(inherited) != Some(source_level))
-                .then(|| LeftoverLevel { subject: subject.cloned(), source_level: source_level.to_owned() })
-        };
-        let global = desired.global.as_ref().zip(present.global.as_ref());
-        let shared = present.subjects.iter().filter(|(name, _)| self.is_left_by_rollback(name));
-        let mut levels = Vec::from_iter(global.and_then(|(remote, local)| compare(None, remote, local)));
-        levels.extend(shared.filter_map(|(name, local)| {
-            compare(Some(name), &desired.subjects.get(name)?.settings, &local.settings)
-        }));
-        levels
     }
 
     /// Returns the versions of shared subjects that only one cluster has deleted after a complete rollback.
@@ -371,16 +331,6 @@ fn named_topic(name: &str) -> Option<&str> {
     Some(subject::split(name).1.rsplit_once('-')?.0)
 }
 
-const LEVEL: &str = "compatibilityLevel";
-
-fn level(settings: &Settings) -> Option<&str> {
-    settings.config.as_ref()?.get(LEVEL)?.as_str()
-}
-
-fn global_level(contents: &Contents) -> Option<&str> {
-    level(contents.global.as_ref()?)
-}
-
 impl SchemaCopier for Copier {
     fn has_updates(&mut self) -> RegistryFuture<'_, Result<bool, String>> {
         Box::pin(async move { self.poll_source().await.map_err(|error| error.to_string()) })
@@ -390,7 +340,13 @@ impl SchemaCopier for Copier {
         Box::pin(async move { self.is_source_local().await.unwrap_or(false) })
     }
 
-    fn copy(&mut self, topics: TargetTopics) -> RegistryFuture<'_, Result<SchemaReport, String>> {
-        Box::pin(async move { self.read_and_import(topics).await.map_err(|error| error.to_string()) })
+    fn copy(
+        &mut self,
+        topics: TargetTopics,
+        levels: CopiedLevels,
+    ) -> RegistryFuture<'_, Result<SchemaReport, String>> {
+        Box::pin(
+            async move { self.read_and_import(topics, &levels).await.map_err(|error| error.to_string()) },
+        )
     }
 }

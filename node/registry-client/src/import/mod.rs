@@ -6,6 +6,7 @@
 mod contents;
 mod gap;
 mod ids;
+mod levels;
 mod merge;
 mod mirror;
 mod pass;

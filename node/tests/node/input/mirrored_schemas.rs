@@ -481,3 +481,50 @@ fn shared_versions_and_levels_need_a_decision_once_all_promoted_topics_are_delet
     target.run("mirror promote old").ok();
     assert_eq!(ids(&target, "kept"), ids(&source, "kept"));
 }
+
+#[track_caller]
+fn assert_level(broker: &Broker, subject: &str, level: &str) {
+    let output = query(broker, format!("schema level {subject}").trim_end());
+    assert!(output.contains(level), "{subject} lacks the level {level}: {output}");
+}
+
+#[test]
+fn a_later_stage_keeps_local_levels_and_updates_copied_ones() {
+    let (source, target) = (broker(), broker());
+    for subject in ["other-key", "other-value"] {
+        register(&source, subject, "\"int\"");
+        source.run(&format!("schema level {subject} --set FORWARD")).ok();
+    }
+    complete_first_stage(&source, &target);
+    target.run("schema level other-value --set FULL").ok();
+    source.run("schema level other-key --set NONE").ok();
+    mirror(&source, &target, "1h");
+    let remedy = "schema level other-value --set FORWARD";
+    target.run("mirror promote old other").assert_exit(1, &["stays FULL", remedy, "--accept schemas"]);
+    assert_level(&target, "other-value", "FULL");
+    assert_level(&target, "other-key", "NONE");
+
+    target.run(remedy).ok();
+    target.run("mirror promote old other --dry-run").ok();
+    source.run("schema level other-value --set NONE").ok();
+    target.run("mirror promote old other").ok();
+    assert_level(&target, "other-value", "NONE");
+}
+
+#[test]
+fn a_first_mirror_keeps_the_levels_that_the_target_has_set() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders").ok();
+    source.run("schema level --set NONE").ok();
+    register(&source, "orders-key", "\"int\"");
+    register(&source, "orders-value", "\"int\"");
+    target.run("schema level --set FULL").ok();
+    target.run("schema level orders-key --set FORWARD").ok();
+    mirror(&source, &target, "1h");
+    let remedies = ["schema level --set NONE", "schema level orders-key --set NONE"];
+    target.run("mirror promote old").assert_exit(1, &remedies);
+    target.run("mirror promote old --accept schemas").ok();
+    for (subject, level) in [("", "FULL"), ("orders-key", "FORWARD"), ("orders-value", "NONE")] {
+        assert_level(&target, subject, level);
+    }
+}
