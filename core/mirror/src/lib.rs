@@ -15,6 +15,7 @@
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
 //! | [`promotion`] | whether a copy is complete | the active controller |
 //! | [`deletion`], [`confirmation`] | which records and groups the deletion of copies affects | the active controller |
+//! | [`readers`] | which clients keep a copy from being deleted | each broker |
 //! | [`message`] | the messages between commands, controller and leaders | |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -38,6 +39,7 @@ pub mod ownership;
 pub mod plan;
 pub mod promotion;
 pub mod promotion_points;
+pub mod readers;
 pub mod rollback;
 pub mod saved_offsets;
 pub mod schema_deletions;

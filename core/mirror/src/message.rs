@@ -9,6 +9,7 @@ use crate::copy::BatchFingerprint;
 use crate::deletion::DeletionImpact;
 use crate::finding::MirrorFinding;
 use crate::promotion_points::PromotionPoints;
+use crate::readers::TopicReader;
 use crate::status::{MirrorDetails, MirrorStatus, PartitionReport};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
@@ -161,6 +162,8 @@ pub enum MirrorControlRequest {
     DefineStandby(String, Box<Mirror>, Box<MirrorOptions>),
     /// Like `Attach`, but changes only the offsets in the topics of the scope.
     AttachTopics { scope: MirrorScope, groups: Vec<String>, execute: bool },
+    /// Queries the clients that are fetching the named topics. The reply is [`MirrorControlReply::Readers`].
+    Readers(Vec<String>),
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
@@ -246,6 +249,8 @@ pub enum MirrorControlReply {
     DeletionImpact(Box<DeletionImpact>),
     /// The reply to `PromotionPoints`.
     PromotionPoints(PromotionPoints),
+    /// The reply to `Readers`.
+    Readers(Vec<TopicReader>),
 }
 
 /// The error with which the controller rejects a mirror request.
@@ -314,6 +319,8 @@ pub enum MirrorBrokerRequest {
     LastBatches(Vec<(TopicPartition, Range<Offset>)>),
     /// Queries the log start offset of each partition. Needs level 8.
     LogStarts(Vec<TopicPartition>),
+    /// Queries the clients that are fetching the named topics from the broker. Needs level 8.
+    Readers(Vec<String>),
 }
 
 /// How a coordinator stores the offsets that a mirror sends.
@@ -346,6 +353,8 @@ pub enum MirrorBrokerReply {
     LastBatches(Vec<(TopicPartition, Option<BatchFingerprint>)>),
     /// The reply to `LogStarts`, without the partitions that the broker does not lead.
     LogStarts(Vec<(TopicPartition, Offset)>),
+    /// The reply to `Readers`.
+    Readers(Vec<TopicReader>),
 }
 
 /// The offsets of one group to commit in the target, keyed by the target's partition ids.

@@ -5,6 +5,7 @@
 
 use crate::partition::{Partition, PartitionLocator};
 use crate::partition_table::PartitionTable;
+use crate::requests::readers::ReaderRegistry;
 use crate::runtime::clock::Clock;
 use highwater_core::config::{BrokerConfig, ConfigMap, ShareGroupConfig, TopicConfig};
 use highwater_core::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
@@ -27,6 +28,7 @@ pub struct NodeView {
     image: RwLock<Arc<MetadataImage>>,
     broker_config: watch::Sender<Arc<BrokerConfig>>,
     partition_table: PartitionTable,
+    readers: ReaderRegistry,
     epoch: AtomicI64,
 }
 
@@ -43,6 +45,7 @@ impl NodeView {
             image: RwLock::new(image),
             broker_config: watch::Sender::new(broker_config),
             partition_table: PartitionTable::new(),
+            readers: ReaderRegistry::default(),
             epoch: AtomicI64::new(UNREGISTERED.0),
         }
     }
@@ -50,6 +53,11 @@ impl NodeView {
     /// Returns this node's id.
     pub const fn id(&self) -> BrokerId {
         self.id
+    }
+
+    /// Returns the connections that fetch from this node's partitions.
+    pub(crate) const fn readers(&self) -> &ReaderRegistry {
+        &self.readers
     }
 
     /// Returns the static settings, which come from the configuration file, the environment and the command

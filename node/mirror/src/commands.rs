@@ -47,6 +47,7 @@ impl MirrorService {
                         | MirrorControlRequest::Compare { .. }
                         | MirrorControlRequest::PreviewDeletion(_)
                         | MirrorControlRequest::PromotionPoints(_)
+                        | MirrorControlRequest::Readers(_)
                         | MirrorControlRequest::SchemaConflicts(_)
                         | MirrorControlRequest::AssessDeletion { .. }
                 )
@@ -106,6 +107,7 @@ impl MirrorService {
             MirrorControlRequest::Delete { name, delete_topics } => self.delete(&name, delete_topics).await,
             MirrorControlRequest::PreviewDeletion(name) => Ok(self.preview_deletion(&name).await),
             MirrorControlRequest::PromotionPoints(topics) => self.promotion_points(&topics).await,
+            MirrorControlRequest::Readers(topics) => self.collect_readers(&topics).await,
             MirrorControlRequest::SchemaConflicts(name) => {
                 Ok(MirrorControlReply::Done(self.schema_conflicts(&*self.current_run(&name)?)))
             }
@@ -209,8 +211,7 @@ impl MirrorService {
         let image = self.host.image();
         // A failed read confirms nothing, so all records and groups then count as affected.
         let logs = self.confirm_records(&run, &topics, &reports).await;
-        let logs = logs
-            .unwrap_or_else(|error| SourceLogs { failure: Some(error.to_string()), ..SourceLogs::default() });
+        let logs = logs.unwrap_or_else(|error| SourceLogs::failed(&error));
         let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
         let mut impact = DeletionImpact::new(&image, &name, &topics, &reports, &logs, &groups);
         if image.mirrors().is_standby(&name) && logs.failure.is_none() {

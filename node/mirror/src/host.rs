@@ -10,6 +10,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 use highwater_mirror::copy::TargetLogs;
 use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
+use highwater_mirror::readers::TopicReader;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -65,6 +66,9 @@ pub trait MirrorHost: TargetLogs + Send + Sync {
 
     /// Returns the log start offset of a partition that this node leads.
     fn log_start(&self, id: TopicPartition) -> Option<Offset>;
+
+    /// Returns the clients that are fetching the named topics from this node.
+    fn readers(&self, topics: &[String]) -> Vec<TopicReader>;
 
     /// Creates a copier from the schema registry at `url` into this cluster's registry.
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String>;

@@ -31,6 +31,7 @@ mod jobs;
 mod late_writes;
 mod peers;
 mod promoting;
+mod readers;
 mod rollback;
 pub mod schemas;
 pub mod source;

@@ -116,6 +116,7 @@ impl MirrorService {
             MirrorBrokerRequest::LogStarts(ids) => MirrorBrokerReply::LogStarts(
                 ids.into_iter().filter_map(|id| Some((id, self.host.log_start(id)?))).collect(),
             ),
+            MirrorBrokerRequest::Readers(topics) => MirrorBrokerReply::Readers(self.host.readers(&topics)),
             MirrorBrokerRequest::GroupStatuses(name, coordinators) => {
                 let topics = Vec::from_iter(self.host.image().mirrors().topics_of(&name).map(|(id, _)| id));
                 group_statuses_reply(self.read_local_groups(&topics, coordinators).await)

@@ -14,6 +14,7 @@ use crate::node::Node;
 use crate::partition::Partition;
 use crate::requests::fetches::FetchSessionRegistry;
 use crate::requests::presence::BrokerPresence;
+use crate::requests::readers::ReaderRegistry;
 use crate::requests::scratch_pool::ScratchPool;
 use crate::runtime::clock::Clock;
 use crate::runtime::counters::NodeCounters;
@@ -286,6 +287,10 @@ impl BrokerAccess {
 
     pub(super) fn fetch_sessions(&self) -> &Arc<FetchSessionRegistry> {
         self.node.fetch_sessions()
+    }
+
+    pub(super) fn readers(&self) -> &ReaderRegistry {
+        self.node.view().readers()
     }
 
     pub(super) fn presence(&self) -> &BrokerPresence {

@@ -40,6 +40,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | AssessDeletion { .. }
         | DryRun(_)
         | PromotionPoints(_)
+        | Readers(_)
         | SchemaConflicts(_)
         | PreviewDeletion(_) => {
             return None;

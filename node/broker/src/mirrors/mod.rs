@@ -34,6 +34,7 @@ use highwater_core::time::Now;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_mirror::copy::TargetLogs;
 use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
+use highwater_mirror::readers::TopicReader;
 use highwater_mirror_link::MirrorHost;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -328,6 +329,11 @@ impl MirrorHost for BrokerMirrorHost {
 
     fn log_start(&self, id: TopicPartition) -> Option<Offset> {
         self.partition(id)?.inspect(|replica, _| replica.leader_log_start()).ok()?
+    }
+
+    fn readers(&self, topics: &[String]) -> Vec<TopicReader> {
+        let Some(view) = self.view.upgrade() else { return Vec::new() };
+        view.readers().readers_of(&view.image(), self.clock.mono(), topics)
     }
 
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String> {

@@ -8,6 +8,7 @@ pub mod fetches;
 pub(crate) mod listing;
 pub mod pauses;
 pub(crate) mod presence;
+pub(crate) mod readers;
 pub(crate) mod response_collector;
 pub(crate) mod scratch_pool;
 pub mod throttle;

@@ -25,6 +25,7 @@ use highwater_mirror::copy::{BATCH_BYTES_MAX, check_cluster};
 use highwater_mirror::deletion::SourceLogs;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::promotion::{SourceEnd, SourceEnds};
+use highwater_mirror::readers::MIRROR_CLIENT_ID;
 use highwater_mirror::status::MirrorStop;
 use highwater_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
@@ -103,7 +104,7 @@ impl SourceClient {
     pub fn new(dial: SourceDial, bootstrap: &str, settings: &ConfigMap) -> Result<Self, SourceError> {
         let request_max = request_timeout(settings)?;
         let client = ClientOptions {
-            client_id: "highwater-mirror".into(),
+            client_id: MIRROR_CLIENT_ID.into(),
             connect_max: CONNECT_TIMEOUT_MIN.max(request_max / 6),
             request_max,
             // The client must be able to receive a batch that is too large to copy. Otherwise that batch would

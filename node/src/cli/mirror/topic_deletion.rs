@@ -1,6 +1,6 @@
 //! The checks and warnings of `highwater topic delete` about the topics of mirrors.
 
-use super::controller::promotion_points;
+use super::controller::{promotion_points, send_if_supported, unexpected};
 use super::delete::{loss_reason, only_copies_reason, only_copies_text, request_impact};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
@@ -9,6 +9,7 @@ use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion_points::PromotionPoints;
+use highwater_mirror::readers::{READER_IDLE_TIMEOUT, TopicReader};
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -17,12 +18,15 @@ use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
 use highwater_protocol::messages::ApiVersionsRequest;
 use std::ops::Range;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The longest that one query delays a deletion.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest that the comparison with one source delays a deletion.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a deletion waits for readers to disappear, because a broker may not have noticed a disconnect yet.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the deletion of mirror topics loses.
 #[derive(Default)]
@@ -156,7 +160,42 @@ pub(super) async fn check_no_consumers(client: &Client, topics: &[String]) -> Re
             )));
         }
     }
-    Ok(())
+    let readers = running_readers(client, topics).await.map_err(|error| {
+        CliError::new(format!(
+            "nothing is deleted, because it is unknown whether consumers are running: {error}\n  repeat this command; \
+             --force deletes the topic anyway"
+        ))
+    })?;
+    if readers.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "nothing is deleted, because these clients still fetch, and could skip records of the next copy: {}\n  stop \
+         them, and repeat this command; --force deletes the topic anyway\n  a client counts until it disconnects, or \
+         has not fetched for {} minutes",
+        format_name_list(&Vec::from_iter(readers.iter().map(TopicReader::to_string))),
+        READER_IDLE_TIMEOUT.as_secs() / 60
+    )))
+}
+
+/// Returns the clients that fetch `topics`, with or without a group. A controller of an earlier release reports none.
+async fn running_readers(client: &Client, topics: &[String]) -> Result<Vec<TopicReader>, CliError> {
+    if topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    let query = MirrorControlRequest::Readers(topics.to_vec());
+    let deadline = Instant::now() + DISCONNECT_TIMEOUT;
+    loop {
+        let readers = match send_if_supported(client, &query).await? {
+            Some(MirrorControlReply::Readers(readers)) => readers,
+            Some(_) => return Err(unexpected()),
+            None => Vec::new(),
+        };
+        if readers.is_empty() || Instant::now() >= deadline {
+            return Ok(readers);
+        }
+        sleep(DISCONNECT_POLL_INTERVAL).await;
+    }
 }
 
 /// Has the controller compare the topics in `status` with the source.

@@ -218,3 +218,34 @@ fn a_standby_loses_neither_its_retention_nor_a_topic_silently() {
         }
     });
 }
+
+#[test]
+fn a_running_consumer_without_a_group_blocks_a_rollback() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        old.run_ok("topic create clicks quiet --partitions 1");
+        new.mirror(old);
+        new.run_ok("mirror promote old orders quiet");
+        let consumers = ["orders", "clicks"].map(|topic| new.spawn(&format!("consume {topic} --follow")));
+        for topic in ["orders", "clicks"] {
+            new.until(&format!("topic delete {topic} --dry-run"), &format!("at 127.0.0.1 ({topic})"));
+        }
+        new.assert_output("topic delete orders", 1, "still fetch");
+        new.assert_output(DELETE, 1, "still fetch");
+        new.run_ok("topic delete orders --dry-run --force");
+        new.run_ok("topic delete quiet --dry-run");
+        drop(consumers);
+        new.run_ok("topic delete orders");
+    });
+}
+
+#[test]
+fn a_downstream_mirror_does_not_block_a_rollback() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        let downstream = start_broker();
+        Operator::at(downstream.address()).mirror(new);
+        new.run_ok(DELETE);
+    });
+}

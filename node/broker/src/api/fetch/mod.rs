@@ -46,9 +46,14 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
     let mut names = TopicNameCache::default();
     let partitions: Vec<_> =
         request.partitions().map(|p| to_fetch_partition(&mut names, p.topic, &p.partition)).collect();
-    let new_monitor = || FetchProgressMonitor::new(call.broker.clone());
+    let host = call.conn.info.peer.ip();
+    let new_monitor =
+        || FetchProgressMonitor::new(call.broker.clone(), call.caller.client_id_or_empty(), host);
     let progress = call.conn.state.fetch_progress.get_or_insert_with(new_monitor).clone();
     progress.record_request(&partitions);
+    if request.session_epoch > 0 {
+        progress.record_incremental_fetch(now);
+    }
     let forgotten: Vec<_> =
         request.forgotten().map(|p| (names.key(p.topic), PartitionIndex(p.partition))).collect();
     let session = SessionRequest {
@@ -80,6 +85,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         rack,
         reader: highwater_tier::cold::ReaderId::Client(call.conn.info.id.0),
         progress,
+        received_at: now,
     };
     let pending = PendingFetch::new(call.broker.clone(), scope, params, client, call.responder);
     if pending.advance() == PendingFetchStatus::Waiting {

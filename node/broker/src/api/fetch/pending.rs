@@ -40,6 +40,7 @@ pub(super) struct FetchClient {
     /// Identifies the client's connection to the cache of reads from the object store.
     pub(super) reader: ReaderId,
     pub(super) progress: Arc<FetchProgressMonitor>,
+    pub(super) received_at: Instant,
     /// The connection's read order, if the client's quota limits the size of this response.
     pub(super) quota_turns: Option<Arc<Mutex<QuotaTurns>>>,
 }
@@ -267,7 +268,9 @@ impl FetchHost for &PendingFetch {
     }
 
     fn find(&self, requested: &FetchPartition) -> Result<Arc<Partition>, ErrorCode> {
-        self.broker.partition(Read, topic_ref(&requested.topic), requested.partition.0)
+        let partition = self.broker.partition(Read, topic_ref(&requested.topic), requested.partition.0)?;
+        self.client.progress.record_read(self.client.received_at, partition.id().topic_id);
+        Ok(partition)
     }
 
     /// Returns the replica to which the consumer should be redirected: the one in the consumer's rack with the

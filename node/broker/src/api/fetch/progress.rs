@@ -1,17 +1,20 @@
 //! Has the partitions verify the batches that a connection's consumer does not advance past, because the
-//! consumer may have found them corrupt. [`ReaderProgress`] decides which batches those are.
+//! consumer may have found them corrupt. [`ReaderProgress`] decides which batches those are. Also keeps the
+//! connection's entry in the node's [`ReaderRegistry`](crate::requests::readers::ReaderRegistry) up to date.
 
 use super::response::{FetchedBatches, topic_ref};
 use crate::api::authorization::BrokerAccess;
+use crate::requests::readers::ReaderConnection;
 use crate::runtime::timers::DeadlineHandler;
 use highwater_core::cell::ClientFetchReply;
 use highwater_core::fetch::{
     FetchPartition, ReaderProgress, RecheckCause, STALL_SWEEP_INTERVAL, SentBatches, TopicKey,
 };
-use highwater_core::ids::PartitionIndex;
+use highwater_core::ids::{PartitionIndex, TopicId};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 /// Identifies a partition as the consumer's requests do.
@@ -22,6 +25,7 @@ type PartitionKey = (TopicKey, PartitionIndex);
 pub(crate) struct FetchProgressMonitor {
     broker: BrokerAccess,
     weak_self: Weak<Self>,
+    reader: Arc<ReaderConnection>,
     state: Mutex<MonitorState>,
 }
 
@@ -32,8 +36,24 @@ struct MonitorState {
 }
 
 impl FetchProgressMonitor {
-    pub(super) fn new(broker: BrokerAccess) -> Arc<Self> {
-        Arc::new_cyclic(|weak_self| Self { broker, weak_self: weak_self.clone(), state: Mutex::default() })
+    pub(super) fn new(broker: BrokerAccess, client_id: &str, host: IpAddr) -> Arc<Self> {
+        let reader = broker.readers().register(client_id, host);
+        Arc::new_cyclic(|weak_self| Self {
+            broker,
+            weak_self: weak_self.clone(),
+            reader,
+            state: Mutex::default(),
+        })
+    }
+
+    /// Records that the connection continues its fetch session.
+    pub(super) fn record_incremental_fetch(&self, now: Instant) {
+        self.reader.activity.lock().record_incremental_fetch(now);
+    }
+
+    /// Records an authorized read of `topic` by a fetch that has arrived at `received_at`.
+    pub(super) fn record_read(&self, received_at: Instant, topic: TopicId) {
+        self.reader.activity.lock().record_read(received_at, topic);
     }
 
     /// Records the fetch offsets of a request.
@@ -79,6 +99,7 @@ impl FetchProgressMonitor {
 
     /// Called when the connection closes. A consumer that finds a corrupt batch often exits.
     pub(crate) fn handle_disconnect(&self) {
+        self.broker.readers().unregister(&self.reader);
         let stalled = self.state.lock().progress.finish();
         self.recheck_stalled(stalled);
     }
