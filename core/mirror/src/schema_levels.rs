@@ -10,9 +10,6 @@ use highwater_core::metadata::{CopiedRule, MetadataImage, Record, SourceRecord};
 use highwater_core::sorted::SortedMap;
 use highwater_core::text::shell_quote;
 
-/// Precedes the scope in the name of a history entry.
-const ENTRY_PREFIX: &str = "compatibilityLevel:";
-
 /// The compatibility level that a registry reports for a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScopeLevel<'a> {
@@ -51,9 +48,7 @@ impl CopiedLevels {
     /// Reads the history of the source `cluster_id`.
     pub fn new(image: &MetadataImage, cluster_id: &str) -> Self {
         let entries = image.mirrors().history().rules_of(cluster_id).filter_map(|rule| match rule {
-            CopiedRule::Default(name, level) => {
-                Some((name.strip_prefix(ENTRY_PREFIX)?.to_owned(), level.clone()))
-            }
+            CopiedRule::CompatibilityLevel(scope, level) => Some((scope.clone(), level.clone())),
             _ => None,
         });
         Self(image.supports_redundancy().then(|| entries.collect()))
@@ -81,7 +76,7 @@ impl CopiedLevels {
         let mut records = Vec::new();
         for (scope, level) in changed.take(RECORDS_MAX / 2) {
             let record = |level: &String, is_present| {
-                let rule = CopiedRule::Default(format!("{ENTRY_PREFIX}{scope}"), level.clone());
+                let rule = CopiedRule::CompatibilityLevel(scope.clone(), level.clone());
                 source_record(SourceRecord::Rule(cluster_id.to_owned(), rule, is_present))
             };
             records.extend(known.get(scope).map(|previous| record(previous, false)));

@@ -213,6 +213,9 @@ pub enum CopiedRule {
     /// A copied grant that an operator has deleted, and that mirrors no longer follow. Copying it again needs a
     /// decision. Occurs only in a [`SourceHistory`].
     RevokedGrant(Acl),
+    /// A scope of the schema registry, and the compatibility level that a mirror has given to it. Occurs only in a
+    /// [`SourceHistory`].
+    CompatibilityLevel(String, String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

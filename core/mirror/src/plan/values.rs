@@ -117,6 +117,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::MigratedWithoutAcls(_)
                 | CopiedRule::ExcludedGroups(..)
                 | CopiedRule::RevokedGrant(_)
+                | CopiedRule::CompatibilityLevel(..)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.
