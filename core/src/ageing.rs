@@ -50,12 +50,14 @@ pub struct ClockJumpDetector {
     /// The last reading of both clocks at which the wall clock was trusted.
     trusted: Now,
     jump: Option<ClockJump>,
+    /// Whether `jump` was found at startup, and may therefore be mere downtime.
+    is_jump_at_startup: bool,
 }
 
 impl ClockJumpDetector {
     /// Creates a detector that trusts the clock reading `now`.
     pub const fn new(now: Now) -> Self {
-        Self { trusted: now, jump: None }
+        Self { trusted: now, jump: None, is_jump_at_startup: false }
     }
 
     /// Detects at startup whether the wall clock has jumped while the node was down. `persisted_time` is the
@@ -71,7 +73,14 @@ impl ClockJumpDetector {
         }
         self.trusted = Now { mono: now.mono, wall: persisted_time };
         self.jump = Some(ClockJump { ahead_ms, detected_at: now.mono });
+        self.is_jump_at_startup = true;
         self.jump
+    }
+
+    /// Returns the forward jump that this process has observed, as long as it waits before it expires data by the new
+    /// time.
+    pub fn pending_forward_jump(&self) -> Option<ClockJump> {
+        self.jump.filter(|jump| jump.ahead_ms > 0 && !self.is_jump_at_startup)
     }
 
     /// Returns the time that the wall clock would show at `at` if it had not jumped.
@@ -114,10 +123,37 @@ impl ClockJumpDetector {
             return Some(ClockEvent::Accepted(jump));
         }
         self.jump = Some(jump);
+        self.is_jump_at_startup &= same_jump.is_some();
         same_jump.is_none().then_some(ClockEvent::Jumped(jump))
     }
 }
 
 const fn is_within_tolerance(ms: i64) -> bool {
     ms.saturating_abs() <= TOLERANCE_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+    const DAY_MS: i64 = 86_400_000;
+
+    fn on_day(day: i64) -> Now {
+        Now { mono: Instant::default(), wall: Timestamp(day * DAY_MS) }
+    }
+
+    #[test]
+    fn only_a_forward_jump_of_a_running_node_is_pending() {
+        let mut detector = ClockJumpDetector::new(on_day(10));
+        assert!(detector.restore(on_day(10), on_day(9).wall, HOUR).is_some());
+        let mut check = |day, wait| {
+            detector.check(on_day(day), wait);
+            detector.pending_forward_jump().map(|jump| jump.ahead_ms / DAY_MS)
+        };
+        assert_eq!(check(10, HOUR), None, "the node may only have been down");
+        assert_eq!(check(39, HOUR), Some(30));
+        assert_eq!(check(5, HOUR), None);
+        assert_eq!(check(39, Duration::ZERO), None, "the node has accepted the time");
+    }
 }

@@ -639,7 +639,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1, kind: clock_skew }
             exp_annotations:
-              summary: The clock of n1 is far from those of the other nodes.
+              summary: The clock of n1 has jumped, or is far from those of the other nodes.
               runbook_url: docs/health.md#a-clock-is-wrong
 
   - name: PeerAddressUnreachable

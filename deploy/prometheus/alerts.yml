@@ -129,7 +129,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The clock of {{ $labels.instance }} is far from those of the other nodes."
+          summary: "The clock of {{ $labels.instance }} has jumped, or is far from those of the other nodes."
           runbook_url: docs/health.md#a-clock-is-wrong
 
       - alert: HighwaterPeerAddressUnreachable

@@ -7,17 +7,7 @@ use highwater_core::transport::{ClusterCall, DialFailure};
 impl Node {
     /// Returns the findings about this node's clock, its peers' addresses, and ids that are used twice.
     pub(super) fn peer_findings(&self) -> Vec<NodeFinding> {
-        let mut findings = Vec::new();
-        if let Some(ahead_ms) = self.clock().skew_ms() {
-            let minutes = (ahead_ms.unsigned_abs() + 30_000) / 60_000;
-            let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-            findings.push(NodeFinding::new(
-                self.id(),
-                FindingKind::ClockSkew,
-                format!("its clock is {minutes} min {direction} the clocks of other nodes"),
-                "Synchronise the clocks. Until then, data expire by a time that most nodes have reached.",
-            ));
-        }
+        let mut findings = Vec::from_iter(self.clock_finding());
         for status in self.peers().statuses() {
             if let Some(DialFailure { address, error, .. }) = status.unreachable_address() {
                 findings.push(NodeFinding::new(
@@ -47,5 +37,25 @@ impl Node {
             ));
         }
         findings
+    }
+
+    fn clock_finding(&self) -> Option<NodeFinding> {
+        let minutes = |ms: i64| (ms.unsigned_abs() + 30_000) / 60_000;
+        if let Some(ahead_ms) = self.clock().skew_ms() {
+            let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+            let problem =
+                format!("its clock is {} min {direction} the clocks of other nodes", minutes(ahead_ms));
+            let remedy =
+                "Synchronise the clocks. Until then, data expire by a time that most nodes have reached.";
+            return Some(NodeFinding::new(self.id(), FindingKind::ClockSkew, problem, remedy));
+        }
+        let jump = self.clock().pending_forward_jump()?;
+        let problem = format!(
+            "its clock has jumped {} min ahead, and data will expire by the new time after highwater.clock.jump.wait.ms",
+            minutes(jump.ahead_ms)
+        );
+        let remedy =
+            "If the new time is wrong, correct the clock now. Otherwise this finding ends with the wait.";
+        Some(NodeFinding::new(self.id(), FindingKind::ClockSkew, problem, remedy))
     }
 }

@@ -249,6 +249,11 @@ impl Clock {
         self.jump_detector.lock().check(self.uncorrected(), wait)
     }
 
+    /// See [`ClockJumpDetector::pending_forward_jump`].
+    pub(crate) fn pending_forward_jump(&self) -> Option<ClockJump> {
+        self.jump_detector.lock().pending_forward_jump()
+    }
+
     /// Returns the timestamp that the node persists so that its next process can detect a clock jump. It is the
     /// time that the wall clock would show now if it had not jumped. It excludes the time that tests skip with
     /// a [`FastForward`], so that a skip while the node is down does not count as a jump.
