@@ -94,7 +94,7 @@ impl Cause {
                  and then `highwater cluster reassign --internal`."
                     .to_owned()
             }
-            Self::ReplicasShareRack => "Spread the replicas over at least three racks, with \
+            Self::ReplicasShareRack => "Run nodes in at least three racks, and spread the replicas over them with \
                  `highwater cluster rebalance-replicas`."
                 .to_owned(),
             Self::VotersMissing(voters) => {

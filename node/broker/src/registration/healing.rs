@@ -112,7 +112,8 @@ impl HealingService {
             tracing::warn!(
                 topic = image.topic_by_id(floor.topic).map(|topic| &*topic.name),
                 settings = ?floor.settings,
-                "this node has newer metadata than the quorum was recovered from, in which the topic retains more records"
+                "this node has newer metadata than the quorum was recovered from, in which the topic retains more records. \
+                 Check the topic's settings, and choose the intended ones with `highwater topic alter`"
             );
         }
         self.retention_floors.lock().extend(floors);

@@ -133,7 +133,9 @@ pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
             }
             (_, false) => note("nothing was changed yet: add --execute"),
             (StrayAction::Adopt, true) => {
-                note("recreated topics have unlimited retention: set their settings and ACLs again");
+                note(
+                    "a topic that did not exist now has unlimited retention: set its settings and ACLs again",
+                );
             }
             (StrayAction::Delete, true) => {}
         }

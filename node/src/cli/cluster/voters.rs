@@ -168,6 +168,9 @@ pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), C
     let node = args.node.id;
     let mode = args.dry_run.mode();
     let voters = args.connect.run(|client| async move {
+        if !voter_ids(&quorum::describe(&client).await?).contains(&node) {
+            note(format!("node {node} is no voter now, so this only keeps it from becoming one"));
+        }
         if mode.is_dry_run() {
             return preview_remove(&client, node).await;
         }
