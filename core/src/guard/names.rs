@@ -355,6 +355,8 @@ guards! {
     /// Checks that, if an operator recovers a lost metadata quorum twice from different surviving nodes, each
     /// of the two new quorums rejects the other's messages.
     QuorumRivalRefused,
+    /// Checks that a replica joins a recovered quorum only if its own quorum no longer works.
+    QuorumRecoveryUncontested,
     /// Checks that no running node has newer metadata than those from which an operator recovers a lost quorum.
     RecoverySourceNewest,
     /// Checks that a voter syncs a new epoch or vote to disk before it sends any message that depends on it

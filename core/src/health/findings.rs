@@ -14,7 +14,7 @@ pub enum FindingKind {
     DuplicateNode,
     /// The node has set aside logs that the metadata do not explain.
     SetAsideLogs,
-    /// The node refuses to follow a quorum that lacks committed metadata.
+    /// The node refuses to follow a quorum that lacks committed metadata, or runs in a second quorum.
     HistoryRefused,
     /// The node cannot read some records, and no in-sync replica has a copy.
     LostRecords,

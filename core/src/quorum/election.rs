@@ -439,6 +439,7 @@ impl Quorum {
     /// Handles the loss of the link to a peer. If the peer is the leader, its process is presumed dead, and the
     /// followers campaign early, staggered by node id to avoid a split vote.
     pub(super) fn handle_link_down(&mut self, now: Now, peer: BrokerId) {
+        self.forget_other_quorum(peer);
         let is_leader = self.leader().is_some_and(|leader| leader.id == peer);
         if !is_leader || peer == self.local_key.id {
             return;

@@ -1,6 +1,7 @@
 //! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine. The *shell* is the caller
 //! that drives the state machine: it owns the disk and the network, passes in inputs, and carries out effects.
 
+use super::contested::OtherQuorum;
 use super::continuity::{HistoryConflict, ObservedFork};
 use super::control::LogBatch;
 use super::lineage::Lineage;
@@ -312,9 +313,14 @@ pub enum QuorumEvent {
     /// this node no longer has. Either the request names another directory id, or it names none and this
     /// replica replaces a damaged one.
     VoteForReplacedDisk(ReplicaKey),
-    /// A message from the given peer was dropped, because an operator recovered a lost quorum twice, from
-    /// different survivors, and the peer belongs to the other recovered quorum.
-    RivalQuorum(BrokerId),
+    /// This replica has started to drop the messages of a peer that belongs to another quorum of the same cluster.
+    OtherQuorum(OtherQuorum),
+    /// This replica refuses the recovered quorum of the given epoch, because its own quorum works. The shell stores the
+    /// epoch.
+    RecoveryRefused(LeaderEpoch),
+    /// This replica has just started a recovered quorum, but the given node leads the old one. The shell stops the node,
+    /// and keeps it from starting again.
+    RecoveryContested(BrokerId),
     /// Two replicas claim to be the leader of the same epoch, which violates Raft's election safety.
     SecondLeader {
         /// The leader that this replica already knows for the epoch.

@@ -36,6 +36,7 @@
 //! records. Its shell, the caller that owns the disk and the network, passes in each [`QuorumInput`] and
 //! carries out each [`QuorumEffect`]. For example, the shell reads the log to serve a fetch.
 
+mod contested;
 mod continuity;
 mod control;
 mod describe;
@@ -54,6 +55,7 @@ mod scan;
 mod superseding;
 mod voters;
 
+pub use contested::{OtherQuorum, OtherQuorumKind};
 pub use continuity::{HistoryConflict, ObservedFork};
 pub use control::{
     BadBatch, BadControlBatch, ControlRecord, LeaderChange, LogBatch, SnapshotHeader, control_batch,
@@ -82,6 +84,7 @@ use crate::random::initial_request_id;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
+use contested::AnnouncedRecovery;
 use continuity::EpochLeader;
 use log::QuorumLogState;
 use random::JitterSource;
@@ -162,6 +165,11 @@ pub struct Quorum {
     refused_point: Option<HistoryPoint>,
     /// The replicas for which this process has reported an [`ObservedFork`].
     forked_replicas: SortedSet<ReplicaKey>,
+    /// A recovery that this replica joins unless its own quorum turns out to work.
+    deferred_recovery: Option<AnnouncedRecovery>,
+    /// An epoch of the recovered quorum that this replica has refused, in this process or an earlier one.
+    refused_recovery: Option<LeaderEpoch>,
+    other_quorum: Option<OtherQuorum>,
     /// The random number that this process writes into the first batch of its terms.
     term_nonce: u64,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
@@ -242,6 +250,9 @@ impl Quorum {
             last_unserved_history: None,
             refused_point: None,
             forked_replicas: SortedSet::new(),
+            deferred_recovery: None,
+            refused_recovery: None,
+            other_quorum: None,
             term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),
@@ -501,7 +512,11 @@ impl Quorum {
         payload: bytes::Bytes,
         out: &mut Outbox<QuorumEffect>,
     ) {
-        if from.id == self.local_key.id || self.reject_if_rival(now, from.id, &message, out) {
+        self.settle_deferred_recovery(now, out);
+        if from.id == self.local_key.id
+            || self.reject_if_rival(now, from.id, &message, out)
+            || self.reject_if_contested(now, from, &message, out)
+        {
             return;
         }
         if self.dead_peer == Some(from.id) {
@@ -583,6 +598,7 @@ impl Machine for Quorum {
         if std::mem::take(&mut self.is_vote_from_log) {
             self.store_vote(out);
         }
+        self.settle_deferred_recovery(now, out);
         match &self.role {
             QuorumRole::Unattached(_) => self.handle_unattached_timeout(now, out),
             QuorumRole::Prospective(election) | QuorumRole::Candidate(election)

@@ -4,13 +4,15 @@
 //! replicas still have the old voter set, and a majority of that set could elect a second leader. The new
 //! quorum therefore starts at an epoch far higher than elections could ever reach. A replica that sees such an
 //! epoch knows that its own log and voters are superseded. It neither votes nor campaigns until it has loaded
-//! the new quorum's snapshot. The epoch is persisted with the vote, so this survives a restart.
+//! the new quorum's snapshot. The epoch is persisted with the vote, so this survives a restart. A quorum
+//! that still works is the exception ([`super::contested`]).
 //!
 //! An operator might recover two survivors of the same quorum. The resulting quorums are *rivals*: neither
 //! descends from the other, so neither may supersede the other. The new epoch reveals this case, because it
 //! encodes the number of recoveries so far (the *generation*) and a slot derived from the survivor's node id.
 
-use super::exchange::{QuorumEffect, QuorumEvent};
+use super::contested::{OtherQuorum, OtherQuorumKind};
+use super::exchange::QuorumEffect;
 use super::message::{FetchOutcome, FetchReply, QuorumMessage};
 use super::{Quorum, QuorumRole};
 use crate::guard;
@@ -35,7 +37,7 @@ const RECOVERY_SLOTS: i32 = 7;
 const GENERATION_EPOCHS: i32 = (RECOVERY_SLOTS + 1) * RECOVERY_EPOCH_LEAP;
 
 /// The time after its election during which a recovered sole voter halts if it detects another recovery of the
-/// same lost quorum. Such a recent leader assumes that it was recovered second.
+/// same lost quorum, or that this quorum still works. Such a recent leader assumes that it came second.
 const NEWCOMER_AGE_MAX: Duration = Duration::from_secs(10);
 
 const RIVAL_RUNNING_MESSAGE: &str = "another node of this cluster was recovered, too, and runs. To join it, remove __cluster_metadata-0 \
@@ -86,7 +88,7 @@ impl Quorum {
     /// recoveries of the same lost quorum, and logs that conflict. If this replica is a sole voter that was
     /// elected less than `NEWCOMER_AGE_MAX` ago, also halts the node, before clients write to it.
     pub(super) fn reject_if_rival(
-        &self,
+        &mut self,
         now: Now,
         from: BrokerId,
         message: &QuorumMessage,
@@ -95,13 +97,17 @@ impl Quorum {
         if guard!(QuorumRivalRefused, !are_rivals(self.log.last_epoch(), message.epoch())) {
             return false;
         }
-        out.push(QuorumEffect::Log(QuorumEvent::RivalQuorum(from)));
-        let is_newcomer =
-            matches!(&self.role, QuorumRole::Leader(state) if now.mono < state.elected_at + NEWCOMER_AGE_MAX);
-        if is_newcomer && self.is_sole_voter() {
+        self.report_other_quorum(OtherQuorum { peer: from, kind: OtherQuorumKind::Rival }, out);
+        if self.is_newcomer(now) {
             out.push(QuorumEffect::Halt(RIVAL_RUNNING_MESSAGE));
         }
         true
+    }
+
+    /// Whether this replica is a sole voter that has led so briefly that it yields to another quorum.
+    pub(super) fn is_newcomer(&self, now: Now) -> bool {
+        self.is_sole_voter()
+            && matches!(&self.role, QuorumRole::Leader(state) if now.mono < state.elected_at + NEWCOMER_AGE_MAX)
     }
 
     /// Sends the current epoch and leader to `peer` if an operator has recovered a lost quorum since

@@ -592,6 +592,10 @@ impl ControllerHost for Node {
         self.yield_to_older_history(peer);
     }
 
+    fn on_recovery_contested(&self, leader: BrokerId) {
+        self.yield_to_working_quorum(leader);
+    }
+
     fn on_retention_discarded(&self, floors: Vec<RetentionFloor>) {
         self.healing().restore_retention(floors);
     }

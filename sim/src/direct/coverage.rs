@@ -201,7 +201,12 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     ),
     (
         "only the full-node driver recovers a lost quorum",
-        &[Guard::QuorumLogNotSuperseded, Guard::QuorumRivalRefused, Guard::RecoverySourceNewest],
+        &[
+            Guard::QuorumLogNotSuperseded,
+            Guard::QuorumRivalRefused,
+            Guard::QuorumRecoveryUncontested,
+            Guard::RecoverySourceNewest,
+        ],
     ),
     ("only the full-node driver rolls back a voter's broker epoch", &[Guard::QuorumVotersNotRolledBack]),
     ("with three voters, one vote besides the candidate's own is a majority", &[Guard::QuorumMajority]),

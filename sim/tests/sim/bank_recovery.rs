@@ -14,6 +14,11 @@ fn detects_one_recovered_quorum_following_its_rival() {
 }
 
 #[test]
+fn detects_recovery_superseding_a_working_quorum() {
+    found_by("QuorumRecoveryUncontested", &scenario_plan("old-quorum-runs-beside-a-recovery"), &["O90"]);
+}
+
+#[test]
 fn detects_node_of_another_cluster_being_admitted() {
     found_by("PeerClusterId", &scenario_plan("quorum-lost-with-most-disks"), &["O89"]);
 }

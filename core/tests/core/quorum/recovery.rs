@@ -2,7 +2,7 @@
 //! quorum that restart afterwards.
 
 use super::cluster::{QuorumCluster, QuorumDisk, StoredSnapshot, key, voters};
-use highwater_core::ids::{BrokerId, LeaderEpoch};
+use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch};
 use highwater_core::quorum::{
     BeginEpoch, Containment, Lineage, QuorumInput, QuorumMessage, QuorumRole, SnapshotId, recovery_epoch,
 };
@@ -71,6 +71,43 @@ pub(crate) fn old_voters_that_know_of_a_recovery_elect_no_leader() {
     assert_eq!(cluster.leader(), None, "a restart does not restore their right to vote");
 }
 
+/// Returns the message with which a recovered quorum announces itself.
+fn recovery_announcement() -> QuorumInput {
+    let begin = BeginEpoch { epoch: survivor_epoch(9), voter_directory_id: DirectoryId::UNKNOWN };
+    QuorumInput::Received {
+        from: key(9),
+        message: QuorumMessage::BeginEpoch(begin),
+        payload: Default::default(),
+    }
+}
+
+#[test]
+fn a_quorum_that_is_holding_an_election_refuses_a_recovery() {
+    let mut cluster = QuorumCluster::new(3, 1, 13);
+    cluster.run(SECOND * 5);
+    let leader = cluster.leader().expect("a leader is elected");
+    cluster.crash(BrokerId(leader), false);
+    let others = Vec::from_iter((1..=4).filter(|id| *id != leader));
+    others.iter().for_each(|id| cluster.input(BrokerId(*id), recovery_announcement()));
+    cluster.run(SECOND * 20);
+    assert!(cluster.leader().is_some());
+    for id in others {
+        assert!(!cluster.machine(id).is_superseded());
+        assert_eq!(cluster.machine(id).other_quorum().map(|other| other.peer), Some(BrokerId(9)));
+    }
+}
+
+#[test]
+fn a_replica_joins_a_deferred_recovery_once_its_quorum_stays_lost() {
+    let mut cluster = QuorumCluster::new(3, 1, 13);
+    cluster.run(SECOND * 5);
+    (1..=3).for_each(|id| cluster.crash(BrokerId(id), false));
+    cluster.input(BrokerId(4), recovery_announcement());
+    assert!(!cluster.machine(4).is_superseded());
+    cluster.run(SECOND * 5);
+    assert!(cluster.machine(4).is_superseded());
+}
+
 #[test]
 fn a_replica_that_lost_its_stored_vote_follows_the_leader_of_its_last_epoch() {
     let mut cluster = QuorumCluster::new(3, 1, 13);
@@ -97,8 +134,10 @@ pub(crate) fn a_second_recovery_of_the_same_quorum_does_not_supersede_the_first(
     assert!(cluster.machine(1).is_active());
     let descendant =
         recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("the epoch does not overflow");
+    cluster.crash(BrokerId(1), false);
+    cluster.restart(BrokerId(1));
     cluster.input(BrokerId(1), announce(descendant));
-    assert!(cluster.machine(1).is_superseded(), "a later recovery supersedes the first");
+    assert!(cluster.machine(1).is_superseded(), "a later recovery supersedes a quorum that does not run");
 }
 
 #[test]

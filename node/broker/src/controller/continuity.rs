@@ -11,8 +11,9 @@
 //! file, which would double the cost of each commit. After a power loss, the node may therefore know only an
 //! older point: the last one that the kernel wrote back, or that of the vote file or the snapshot.
 //!
-//! Two synced files beside it have the same framing. `observed-fork` contains the latest [`ObservedFork`], and
-//! `refused-point` the committed point at which the node last refused a controller.
+//! Three synced files beside it have the same framing. `observed-fork` contains the latest [`ObservedFork`],
+//! `refused-point` the committed point at which the node last refused a controller, and `refused-recovery` an epoch of
+//! the recovered quorum that the node has refused.
 
 use super::recovery::QuorumPaths;
 use super::snapshot::LoadedSnapshot;
@@ -20,6 +21,7 @@ use super::state::ControllerState;
 use super::{ControllerCell, salvage, snapshot};
 use crate::storage::disk::{DiskFile, OpenMode, read_exact_at, replace_file};
 use highwater_core::batch::crc32c;
+use highwater_core::ids::LeaderEpoch;
 use highwater_core::metadata::{METADATA_TOPIC, RetentionFloor};
 use highwater_core::quorum::{
     Containment, HistoryConflict, HistoryPoint, Lineage, ObservedFork, QuorumEvent, SnapshotId,
@@ -31,6 +33,7 @@ use std::io;
 const COMMITTED_POINT_FILE: &str = "committed-point";
 const OBSERVED_FORK_FILE: &str = "observed-fork";
 const REFUSED_POINT_FILE: &str = "refused-point";
+const REFUSED_RECOVERY_FILE: &str = "refused-recovery";
 const FILE_BYTES_MAX: u64 = 512;
 
 const FORKED_HISTORY: &str = "this node followed wiped or rolled-back controllers, or the quorum was recovered from a \
@@ -51,6 +54,11 @@ pub(super) fn read_observed_fork(paths: &QuorumPaths) -> Option<ObservedFork> {
 /// Returns the point at which the node last refused a controller, or `None` if the file is missing or damaged.
 pub(super) fn read_refused_point(paths: &QuorumPaths) -> Option<HistoryPoint> {
     read_checksummed(&*paths.disk.open(&paths.log_dir.join(REFUSED_POINT_FILE), OpenMode::Read).ok()?)
+}
+
+/// Returns an epoch of the recovered quorum that the node has refused, or `None` if the file is missing or damaged.
+pub(super) fn read_refused_recovery(paths: &QuorumPaths) -> Option<LeaderEpoch> {
+    read_checksummed(&*paths.disk.open(&paths.log_dir.join(REFUSED_RECOVERY_FILE), OpenMode::Read).ok()?)
 }
 
 fn read_checksummed<T: DeserializeOwned>(file: &dyn DiskFile) -> Option<T> {
@@ -86,6 +94,12 @@ impl ControllerCell {
                 QuorumEvent::HistoryRefused(_) => {
                     if let Some(Some(point)) = self.inspect(|quorum, _| quorum.refused_point()) {
                         self.queue_fork_evidence(REFUSED_POINT_FILE, &point);
+                    }
+                }
+                QuorumEvent::RecoveryRefused(epoch) => self.queue_fork_evidence(REFUSED_RECOVERY_FILE, epoch),
+                QuorumEvent::RecoveryContested(leader) => {
+                    if let Some(host) = self.host.upgrade() {
+                        host.on_recovery_contested(*leader);
                     }
                 }
                 _ => {}

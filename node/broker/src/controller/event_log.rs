@@ -17,9 +17,6 @@ pub(super) struct QuorumEventLogger {
     /// Whether the warning has been logged that a peer addresses this node by the directory id of a disk that
     /// it has lost. The controller repeats such messages, so only the first is logged until the leader is lost.
     has_logged_foreign_directory: bool,
-    /// The last node that was logged as a member of a rival quorum, so that the error is not repeated. Rival
-    /// quorums arise if an operator recovers a lost quorum twice, from different surviving nodes.
-    rival: Option<BrokerId>,
     /// The nodes that were logged as having metadata that this controller lacks.
     nodes_with_lost_history: SortedSet<BrokerId>,
 }
@@ -49,7 +46,6 @@ impl QuorumEventLogger {
             QuorumEvent::VoteForReplacedDisk(_) => {
                 !std::mem::replace(&mut self.has_logged_vote_rejection, true)
             }
-            QuorumEvent::RivalQuorum(node) => self.rival.replace(*node) != Some(*node),
             QuorumEvent::ForeignDirectory(_) => {
                 !std::mem::replace(&mut self.has_logged_foreign_directory, true)
             }
@@ -154,13 +150,11 @@ fn log(event: &QuorumEvent) {
                 "refused a vote: the request is addressed to the disk that this node has lost"
             );
         }
-        QuorumEvent::RivalQuorum(node) => {
-            tracing::error!(
-                node = node.0,
-                "a node belongs to another recovery of the lost quorum, and is ignored. To let it join, stop it, remove \
-                 __cluster_metadata-0 from its data directory, and start it with --initial-controllers"
-            );
+        QuorumEvent::OtherQuorum(other) => {
+            tracing::error!("node {} {}. {}", other.peer, other.problem(), other.remedy());
         }
+        // `OtherQuorum` has described both.
+        QuorumEvent::RecoveryRefused(_) | QuorumEvent::RecoveryContested(_) => {}
         QuorumEvent::SecondLeader { known_leader, claimed_leader } => {
             tracing::error!(
                 known = known_leader.id.0,

@@ -117,6 +117,9 @@ pub trait ControllerHost: Send + Sync {
     /// Reports that this node and `peer` have committed different histories of the metadata.
     fn on_history_conflict(&self, peer: BrokerId);
 
+    /// Reports that this node has just started a recovered quorum, although `leader` still leads the old one.
+    fn on_recovery_contested(&self, leader: BrokerId);
+
     /// Reports the retention that this node's metadata had, and that those of a recovered quorum lack.
     fn on_retention_discarded(&self, floors: Vec<RetentionFloor>);
 

@@ -124,6 +124,9 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
     if let Some(point) = continuity::read_refused_point(&paths) {
         quorum.restore_refused_point(point);
     }
+    if let Some(epoch) = continuity::read_refused_recovery(&paths) {
+        quorum.restore_refused_recovery(epoch);
+    }
     let known_committed = if quorum.is_sole_voter() { log.end() } else { committed.min(log.end()) };
     let files = MetadataFiles {
         log,

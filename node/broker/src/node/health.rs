@@ -32,6 +32,7 @@ impl Node {
         let mut findings = self.peer_findings();
         findings.extend(self.history_finding());
         findings.extend(self.missing_history_finding());
+        findings.extend(self.other_quorum_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.offline_logs_finding());
         findings.extend(self.removed_files_finding());
@@ -182,6 +183,17 @@ impl Node {
         );
         let remedy = HistoryConflict::remedy(&format!("node {node}"));
         Some(NodeFinding::new(node, FindingKind::HistoryRefused, problem, remedy))
+    }
+
+    fn other_quorum_finding(&self) -> Option<NodeFinding> {
+        let other = self.controller().inspect(|quorum, _| quorum.other_quorum())??;
+        let problem = format!("it {}", other.problem());
+        Some(NodeFinding::new(
+            other.peer,
+            FindingKind::HistoryRefused,
+            problem,
+            format!("{}.", other.remedy()),
+        ))
     }
 
     fn stray_logs_finding(&self) -> Option<NodeFinding> {

@@ -29,6 +29,16 @@ impl Node {
         }
     }
 
+    /// Stops this node, whose recovered metadata would undo what the quorum of `leader` has committed since.
+    pub(super) fn yield_to_working_quorum(&self, leader: BrokerId) {
+        self.refuse_to_run(format!(
+            "the quorum was recovered on this node, but the old quorum still works, and node {leader} leads it. To join it, \
+             remove __cluster_metadata-0 and start-refused from this node's data directory, and start the node with \
+             --initial-controllers naming node {leader}. To discard the old quorum instead, see \"If the old quorum still \
+             works\" in docs/recovery.md"
+        ));
+    }
+
     /// Whether this process has founded a cluster that must still yield to an existing one.
     fn is_provisional_founder(&self) -> bool {
         let Some(age) = self.peers().time_since_founding() else { return false };

@@ -453,6 +453,32 @@ fn a_node_whose_recovery_was_abandoned_cannot_take_over_the_cluster() {
 }
 
 #[test]
+fn an_abandoned_recovery_does_not_roll_back_the_quorum_that_has_returned() {
+    let cluster = ThreeVoters::new();
+    let nodes = cluster.start([1, 2, 3]);
+    run_ok(&nodes[0], &["topic", "create", "orders", "--partitions", "1"]);
+    write(&nodes[0], "orders", "first");
+    nodes.into_iter().for_each(Broker::kill);
+    recover(&cluster.dir(3), &["--execute"]).unwrap();
+    let [one, two] = cluster.start([1, 2]);
+    run_ok(&one, &["topic", "create", "later", "--partitions", "1", "--replication-factor", "2"]);
+    write(&one, "later", "second");
+    let mut three = cluster.serve(3).spawn();
+    assert!(
+        !three.wait_for_exit().success() && three.log().contains("old quorum still works"),
+        "{}",
+        three.log()
+    );
+
+    fs::remove_dir_all(cluster.dir(3).join("__cluster_metadata-0")).expect("the path is writable");
+    fs::remove_file(cluster.dir(3).join("start-refused")).expect("the node has stored its refusal");
+    let [three] = cluster.start([3]);
+    wait_in_sync(&[&one, &two, &three]);
+    wait_for_records(&three, "orders", "first\n");
+    wait_for_records(&three, "later", "second\n");
+}
+
+#[test]
 fn an_empty_replica_does_not_lead_if_the_survivor_missed_its_reassignment() {
     let cluster = ThreeVoters::new();
     let [one, two, three] = cluster.start([1, 2, 3]);

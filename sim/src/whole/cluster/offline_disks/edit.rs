@@ -74,7 +74,7 @@ pub(in crate::whole::cluster) fn remove_dir(disk: &SimDisk, dir: &Path) -> io::R
     sync_parent(disk, dir)
 }
 
-pub(super) fn remove_if_present(disk: &SimDisk, path: &Path) -> io::Result<()> {
+pub(in crate::whole::cluster) fn remove_if_present(disk: &SimDisk, path: &Path) -> io::Result<()> {
     match remove(disk, path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

@@ -154,3 +154,12 @@ pub(super) fn essential_files(disk: &SimDisk) -> SortedMap<PathBuf, Bytes> {
 pub(super) fn remove_metadata(disk: &SimDisk) {
     edit::remove_dir(disk, &metadata_dir()).expect("the disk has a metadata log and no faults");
 }
+
+pub(super) fn start_refusal_file() -> PathBuf {
+    Path::new(DATA_DIR).join("start-refused")
+}
+
+/// Removes a file durably, if it exists.
+pub(super) fn remove_file(disk: &SimDisk, path: &Path) {
+    edit::remove_if_present(disk, path).expect("the disk has no faults");
+}

@@ -4,7 +4,9 @@
 use super::procedure::Recovery;
 use super::{ELECTION_MS, RecoveryRun, disk};
 use crate::whole::cluster::SimCluster;
+use crate::whole::machine::SimMachine;
 use highwater_broker::controller::rescue_command::RescueMode;
+use highwater_core::health::FindingKind;
 use std::time::Duration;
 
 /// A time, in milliseconds, after which a recovered voter no longer yields to a rival. The limit is 10 seconds.
@@ -75,7 +77,8 @@ impl RecoveryRun<'_> {
     }
 
     /// Recovers the quorum on a node that cannot reach the others, which keep running. When the network heals,
-    /// they must give up their quorum and follow the survivor, without a restart.
+    /// they must keep their quorum, and a survivor that has only just started must exit. The operator then chooses the
+    /// recovered quorum.
     pub(super) async fn recover_beside_second_cluster(&mut self) -> Option<()> {
         let ledger = self.prepare_voters(self.has_no_store()).await?;
         let index = self.pick_node();
@@ -96,22 +99,64 @@ impl RecoveryRun<'_> {
 
         self.suspend_oracles();
         self.start_survivor(&recovery).await?;
-        self.set_isolated(index, false);
-        let all = self.all_nodes();
-        let leader = self.id(index);
-        self.await_until("O90", "the second cluster follows the survivor", |cluster| {
-            let follows = |other: &usize| {
-                cluster.machines[*other]
-                    .node()
-                    .is_some_and(|node| node.controller().active_controller() == Some(leader))
-            };
-            all.iter().all(follows)
-                && all.iter().all(|other| cluster.is_active_broker(*other))
-                && cluster.has_equal_metadata()
-        })
-        .await?;
+        self.expect_contested_recovery(&recovery).await?;
+        for other in &others {
+            self.kill(*other);
+            disk::remove_file(&self.disk(*other), &disk::metadata_dir().join("refused-recovery"));
+        }
+        if self.cluster.machines[index].node().is_none() {
+            disk::remove_file(&self.disk(index), &disk::start_refusal_file());
+            self.cluster.start(index).await;
+        }
         self.resume_oracles();
         self.complete_recovery(&recovery, ledger).await
+    }
+
+    /// Connects the isolated survivor to the old quorum, and checks that no node of that quorum joins it.
+    async fn expect_contested_recovery(&mut self, recovery: &Recovery) -> Option<()> {
+        let index = recovery.index;
+        let others = self.nodes_except(index);
+        self.expect_throughout("O90", "the isolated survivor leads", ESTABLISHED_MS, |cluster| {
+            cluster.has_quorum_leader(&[index])
+        })
+        .await?;
+        let is_newcomer = self.rng.happens(500);
+        if is_newcomer {
+            self.kill(index);
+        }
+        self.set_isolated(index, false);
+        self.cluster.start(index).await;
+        let keeps_old_quorum = |cluster: &SimCluster| {
+            others
+                .iter()
+                .all(|other| cluster.epoch_of(*other).is_some_and(|it| it < recovery.recovered.epoch))
+        };
+        self.expect_throughout(
+            "O90",
+            "a working quorum ignores a recovery",
+            4 * ELECTION_MS,
+            keeps_old_quorum,
+        )
+        .await?;
+        if is_newcomer {
+            let has_exited = self.cluster.machines[index].node().is_none();
+            return self.check("O90", has_exited, "a new survivor runs beside the old quorum");
+        }
+        self.await_until("O90", "both quorums report each other", |cluster| {
+            cluster.machines.iter().filter_map(SimMachine::node).all(|node| {
+                node.health_findings().iter().any(|it| it.kind == FindingKind::HistoryRefused.name())
+            })
+        })
+        .await?;
+        self.stop_or_kill(others[0]).await;
+        self.cluster.start(others[0]).await;
+        self.expect_throughout(
+            "O90",
+            "a restarted node still ignores the recovery",
+            ELECTION_MS,
+            keeps_old_quorum,
+        )
+        .await
     }
 
     /// Recovers the quorum on two nodes. The one that starts later must exit. If both have run for a while before
