@@ -4,7 +4,8 @@
 use super::cluster::{QuorumCluster, QuorumDisk, StoredSnapshot, key, voters};
 use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch};
 use highwater_core::quorum::{
-    BeginEpoch, Containment, Lineage, QuorumInput, QuorumMessage, QuorumRole, SnapshotId, recovery_epoch,
+    BeginEpoch, Containment, Lineage, OtherQuorumKind, QuorumInput, QuorumMessage, QuorumRole, SnapshotId,
+    recovery_epoch,
 };
 use std::time::Duration;
 
@@ -132,6 +133,7 @@ pub(crate) fn a_second_recovery_of_the_same_quorum_does_not_supersede_the_first(
     };
     cluster.input(BrokerId(1), announce(survivor_epoch(2)));
     assert!(cluster.machine(1).is_active());
+    assert_eq!(cluster.machine(1).other_quorum().map(|other| other.kind), Some(OtherQuorumKind::Rival));
     let descendant =
         recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("the epoch does not overflow");
     cluster.crash(BrokerId(1), false);
