@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 impl MetricsWriter<'_> {
     pub(super) fn mirrors(&mut self, node: &Node) -> fmt::Result {
-        let mirrors = Vec::from_iter(node.mirrors().last_statuses().iter().map(MirrorView::of));
+        let mirrors = Vec::from_iter(node.mirrors().last_statuses().iter().map(MirrorView::for_monitoring));
         if mirrors.is_empty() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 mod state;
 
 pub use highwater_mirror::finding::FindingVerdict;
+use highwater_mirror::finding::escalate_for_standby;
 pub use state::State;
 
 use crate::client::Client;
@@ -192,6 +193,13 @@ impl Lag {
 }
 
 impl MirrorView {
+    /// Like [`Self::of`], but a standby's open decisions count as differences, as they do for `mirror verify`.
+    pub fn for_monitoring(status: &MirrorStatus) -> Self {
+        let mut view = Self::of(status);
+        escalate_for_standby(&mut view.findings, &status.copies());
+        view
+    }
+
     /// The view of all topics in `status`.
     pub fn of(status: &MirrorStatus) -> Self {
         let mirror = &status.mirror;
