@@ -198,7 +198,9 @@ fn conflicts<'a>(source: &'a Contents, target: &Contents) -> BTreeMap<&'a str, S
         let Version { version, id, .. } = *desired;
         let Some(existing) = present.version(version) else { continue };
         let reason = if existing.id != id {
-            format!("version {version} has id {} here, and id {id} in the source", existing.id)
+            let is_same = is_same_schema(name, (source, &desired.definition), (target, &existing.definition));
+            let schemas = if is_same { "" } else { ", where it is another schema" };
+            format!("version {version} has id {} here, and id {id} in the source{schemas}", existing.id)
         } else if !is_same_schema(name, (source, &desired.definition), (target, &existing.definition)) {
             format!("version {version} (id {id}) is another schema here than in the source")
         } else if let Some((used, _)) =
