@@ -37,6 +37,8 @@ struct OtherSources {
     has_topic: bool,
     /// The ACLs that their mirrors and histories record.
     acls: SortedSet<Acl>,
+    /// The [`CopiedRule::Value`] entries of their mirrors and histories.
+    values: SortedSet<CopiedRule>,
 }
 
 impl OtherSources {
@@ -60,11 +62,13 @@ impl OtherSources {
                 history.topics_of(id).next().is_some() || history.migrated_names(id).any(is_recreated);
             rules.extend(history.rules_of(id));
         }
+        let values =
+            rules.iter().copied().filter(|rule| matches!(rule, CopiedRule::Value(..))).cloned().collect();
         let acls = rules.into_iter().filter_map(|rule| match rule {
             CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl.clone()),
             _ => None,
         });
-        Self { has_topic, acls: acls.collect() }
+        Self { has_topic, acls: acls.collect(), values }
     }
 }
 
@@ -226,6 +230,13 @@ impl TargetTopics {
     /// Whether the applications of another source may depend on subjects, quotas and settings that belong to no topic.
     pub(crate) const fn serves_other_source(&self) -> bool {
         self.other_sources.has_topic
+    }
+
+    /// Iterates over the quotas and group settings that were copied from other sources, such as that of a rehearsal, if
+    /// none of those has a topic here.
+    pub(crate) fn values_left_by_other_sources(&self) -> impl Iterator<Item = &CopiedRule> {
+        let values = (!self.serves_other_source()).then_some(&self.other_sources.values);
+        values.into_iter().flatten()
     }
 
     pub(crate) fn is_recorded_by_other_source(&self, acl: &Acl) -> bool {

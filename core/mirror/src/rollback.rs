@@ -16,10 +16,10 @@ use crate::status::{CopyState, MirrorStop};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{
-    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, OffsetConflict, Record, SavedOffsets,
+    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, MirrorRecord, OffsetConflict, Record, SavedOffsets,
     SavedOffsetsKey, SavedOffsetsState, SourceRecord, Topic,
 };
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 use std::cmp::Reverse;
 
@@ -382,6 +382,16 @@ pub fn record_unsaved_offsets(image: &MetadataImage, topics: &[TopicId], now: Ti
         records.push(source_record(SourceRecord::Rule(cluster_id, CopiedRule::UnsavedOffsets(name), true)));
     }
     records
+}
+
+/// Plans to mark the mirrors of `topics`, which are about to be deleted, so that changes to the target's ACLs count as
+/// possible leftovers of the deleted copies.
+pub fn record_repeated_copies(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
+    let mirrors =
+        SortedSet::from_iter(topics.iter().filter_map(|id| Some(&image.mirrors().topic(*id)?.mirror)));
+    let mark =
+        |name: &String| Record::Mirror(MirrorRecord::Rule(name.clone(), CopiedRule::RepeatedCopy, true));
+    mirrors.into_iter().map(mark).collect()
 }
 
 /// Returns the source's cluster id and the name of a copy whose offsets are saved.

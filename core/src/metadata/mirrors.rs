@@ -195,7 +195,7 @@ pub enum CopiedRule {
     /// Marks a mirror whose selection of topics and groups is not the first for its source, so that `--groups` may
     /// have been chosen for other topics. Requires metadata format level 8.
     LaterSelection,
-    /// Marks a mirror that has copied a promoted topic again, so that changes to this cluster's ACLs may date from
+    /// Marks a mirror that has lost a copy, or has copied a promoted topic again, so that changes to this cluster's ACLs may date from
     /// the earlier attempt. Requires metadata format level 8.
     RepeatedCopy,
     /// The name of a topic that last became writable through a failover. Unlike `MigratedName`, the entry stays when

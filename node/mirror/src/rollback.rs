@@ -159,10 +159,12 @@ impl MirrorService {
         groups: Option<&TargetGroups>,
     ) -> Vec<Record> {
         let now = self.host.now().wall;
-        match groups {
+        let mut records = match groups {
             Some(groups) => rollback::save_target_offsets(image, topics, groups, now),
             None => rollback::record_unsaved_offsets(image, topics, now),
-        }
+        };
+        records.extend(rollback::record_repeated_copies(image, topics));
+        records
     }
 
     /// Retries until all coordinators have reported their groups' offsets in `topics`.

@@ -77,15 +77,18 @@ impl<'a> AccessComparison<'a> {
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 
-    /// Returns a finding that needs a decision if a grant from another source, such as that of a rehearsal, gives
+    /// Returns a finding that needs a decision if an ACL from another source, such as that of a rehearsal, changes the
     /// access to this source's copies. If that source has no topic here, no application needs its other grants, and
     /// those on the cluster let their users grant themselves any topic.
-    pub(super) fn foreign_grant_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
-        if acl.permission != Allow || !self.topics.is_recorded_by_other_source(acl) {
+    pub(super) fn foreign_acl_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
+        // A fence blocks the promotion without a decision.
+        if is_fence(acl) || !self.topics.is_recorded_by_other_source(acl) {
             return None;
         }
         const CAUSE: &str = "This ACL came from another source cluster";
-        let is_leftover = acl.resource_type != ResourceType::Topic && !self.topics.serves_other_source();
+        let is_leftover = acl.permission == Allow
+            && acl.resource_type != ResourceType::Topic
+            && !self.topics.serves_other_source();
         if is_leftover && !self.is_ignored(acl) {
             let sentence =
                 format!("{CAUSE}, which has no topic here: {acl}. `{}` ends it.", removal_command(acl));

@@ -70,7 +70,11 @@ impl SyncDraft<'_> {
                 format_name_list(&excluded),
                 self.mirror.cluster_id
             );
-            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+            let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+            // Without another stage, the exclusion may be left over from a rehearsal.
+            let is_only_stage =
+                !topics.has_topic_in_use() && self.image().mirrors().siblings(self.name).next().is_none();
+            self.findings.push(if is_only_stage { finding.needing(Decision::Acls) } else { finding });
         }
         admitted
     }
@@ -170,11 +174,17 @@ impl SyncDraft<'_> {
         if opened.is_empty() || topics.is_declared_standby() {
             return None;
         }
-        let sentence = format!(
+        let mut sentence = format!(
             "This ACL is not copied, because it would also open {}, which {reason}: {grant}. \
              `highwater acl allow` sets it for the topics that you name.",
             format_name_list(&opened)
         );
+        if opened.iter().all(|name| self.image().topic(name).is_none()) {
+            let cluster_id = &self.mirror.cluster_id;
+            sentence += &format!(
+                " If you have rolled back that stage, delete the source's mirrors and run `highwater mirror forget {cluster_id}`."
+            );
+        }
         let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
         let copies = self.topics_lacking(grant, topics, TopicOrigin::Copied);
         Some(if copies.is_empty() { finding } else { finding.with_topics(copies).needing(Decision::Acls) })
@@ -471,7 +481,7 @@ impl SyncDraft<'_> {
                     self.findings.extend(self.sibling_grant_finding(acl, topics));
                 }
             } else if let Some(finding) =
-                self.failback_finding(acl, access).or_else(|| access.foreign_grant_finding(acl))
+                self.failback_finding(acl, access).or_else(|| access.foreign_acl_finding(acl))
             {
                 self.findings.push(finding);
             } else if let Some(finding) = self.sibling_grant_finding(acl, topics) {

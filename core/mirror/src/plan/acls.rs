@@ -252,7 +252,7 @@ impl SyncDraft<'_> {
                 continue;
             }
             if let Some(finding) =
-                self.failback_finding(acl, access).or_else(|| access.foreign_grant_finding(acl))
+                self.failback_finding(acl, access).or_else(|| access.foreign_acl_finding(acl))
             {
                 self.findings.push(finding);
                 continue;

@@ -2,6 +2,7 @@
 //! cluster inherit it.
 
 use super::follow::{RECORDS_MAX, SyncDraft};
+use super::values::current_value;
 use super::{MirrorPlanResult, format_name_list};
 use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding, SCHEMAS_MISSING};
@@ -44,7 +45,8 @@ const FORGOTTEN_TOPICS: &str = "Finish any rollback before you forget the source
 
 /// Plans `mirror forget`, which removes the history of a source that has no mirror. The notes list the effects.
 ///
-/// An ACL that exists and still follows the source keeps its entry, because no mirror could revoke it otherwise.
+/// An ACL that exists and still follows the source keeps its entry, because no mirror could revoke it otherwise. So
+/// does an unchanged quota or group setting, unless a promoted topic exists.
 pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
     check_forgettable(image, cluster_id)?;
     let history = image.mirrors().history();
@@ -87,6 +89,16 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             CopiedRule::ReleasedAcl(acl) if image.security().acls.contains(acl) => continue,
             CopiedRule::Acl(acl) => {
                 report("ACLs that stay in the history, so that a mirror can revoke them", acl.to_string());
+                continue;
+            }
+            CopiedRule::Value(owner, name, value)
+                if !topics.has_topic_in_use()
+                    && current_value(image, owner, name).as_ref() == Some(value) =>
+            {
+                report(
+                    "Quotas and group settings that stay in the history, so that a mirror can update them",
+                    name.clone(),
+                );
                 continue;
             }
             CopiedRule::Value(_, name, _) | CopiedRule::Quota(_, name) => {

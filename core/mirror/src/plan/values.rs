@@ -7,7 +7,9 @@ use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::TargetTopics;
 use crate::selection::selection_of;
-use highwater_core::metadata::{ConfigResource, CopiedRule, QuotaEntity, Record, ValueOwner, resource_type};
+use highwater_core::metadata::{
+    ConfigResource, CopiedRule, MetadataImage, QuotaEntity, Record, ValueOwner, resource_type,
+};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::text::shell_quote;
 use highwater_protocol::messages::{
@@ -41,7 +43,9 @@ impl SyncDraft<'_> {
         let mut local =
             if topics.is_declared_standby() { self.selected_group_settings() } else { Vec::new() };
         local.retain(|key| !copied_by_siblings.contains_key(key));
-        for key in SortedSet::from_iter(source_values.keys().chain(copied.keys()).chain(&local)) {
+        let leftovers = self.leftover_values(topics);
+        let keys = source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers);
+        for key in SortedSet::from_iter(keys) {
             let is_read = match key.0 {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
                 ValueOwner::Group(_) => catalog.group_settings.is_some(),
@@ -49,9 +53,16 @@ impl SyncDraft<'_> {
             if !is_read || self.options.excluded_settings.contains(&key.1) || self.is_full() {
                 continue;
             }
-            let was_removed_here = copied_by_siblings.contains_key(key) && self.current_value(key).is_none();
+            let target_value = self.current_value(key);
+            let was_removed_here = copied_by_siblings.contains_key(key) && target_value.is_none();
+            let is_own_copy = copied.get(key).map(|it| &it.value) == target_value.as_ref();
             if was_removed_here && !copied.contains_key(key) {
                 self.record_copied_value(key, source_values.get(key), None);
+            } else if leftovers.contains(key)
+                && !is_own_copy
+                && target_value.as_ref() != source_values.get(key)
+            {
+                self.findings.push(leftover_finding(key, target_value.as_ref(), source_values.get(key)));
             } else {
                 self.follow_value(key, source_values.get(key), copied.get(key), topics);
             }
@@ -75,6 +86,21 @@ impl SyncDraft<'_> {
                 self.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, name, text));
             }
         }
+    }
+
+    /// Returns the quotas, and the settings of selected groups, that still have the value of another source.
+    fn leftover_values(&self, topics: &TargetTopics) -> SortedSet<ValueKey> {
+        let selection = selection_of(self.image(), self.name);
+        let is_selected = |owner: &ValueOwner| match owner {
+            ValueOwner::Clients(_) => true,
+            ValueOwner::Group(id) => selection.as_ref().is_some_and(|it| it.is_group_selected(id)),
+        };
+        let leftover = |rule: &CopiedRule| {
+            let CopiedRule::Value(owner, name, value) = rule else { return None };
+            let is_unchanged = current_value(self.image(), owner, name).as_ref() == Some(value);
+            (is_unchanged && is_selected(owner)).then(|| (owner.clone(), name.clone()))
+        };
+        topics.values_left_by_other_sources().filter_map(leftover).collect()
     }
 
     /// Returns the settings that the selected groups have in the target.
@@ -133,12 +159,7 @@ impl SyncDraft<'_> {
     }
 
     fn current_value(&self, (owner, name): &ValueKey) -> Option<String> {
-        match owner {
-            ValueOwner::Clients(entity) => self.image().quota(entity)?.get(name).map(f64::to_string),
-            ValueOwner::Group(group) => {
-                self.image().config(&ConfigResource::Group(group.clone())).get(name).cloned()
-            }
-        }
+        current_value(self.image(), owner, name)
     }
 
     fn follow_value(
@@ -153,13 +174,7 @@ impl SyncDraft<'_> {
             let should_follow = copied.is_some() || topics.is_declared_standby();
             return self.record_copied_value(key, source_value.filter(|_| should_follow), copied);
         }
-        let text = |value: Option<&String>| value.map_or("not set".to_owned(), String::clone);
-        let difference = format!(
-            "{} is {} here, and {} at the source",
-            describe_key(key),
-            text(target_value.as_ref()),
-            text(source_value)
-        );
+        let difference = describe_difference(key, target_value.as_ref(), source_value);
         let may_be_in_use = topics.serves_other_source() || (self.is_add_only && !topics.is_restarting());
         let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
             if topics.is_declared_standby() {
@@ -260,6 +275,29 @@ impl SyncDraft<'_> {
         }
         Ok(plan.records)
     }
+}
+
+/// Returns the target's value of a quota or group setting.
+pub(super) fn current_value(image: &MetadataImage, owner: &ValueOwner, name: &str) -> Option<String> {
+    match owner {
+        ValueOwner::Clients(entity) => image.quota(entity)?.get(name).map(f64::to_string),
+        ValueOwner::Group(group) => image.config(&ConfigResource::Group(group.clone())).get(name).cloned(),
+    }
+}
+
+fn describe_difference(key: &ValueKey, target: Option<&String>, source: Option<&String>) -> String {
+    let [target, source] = [target, source].map(|value| value.map_or("not set", String::as_str));
+    format!("{} is {target} here, and {source} at the source", describe_key(key))
+}
+
+/// Reports a value from another source. The target's own applications may have come to depend on it.
+fn leftover_finding(key: &ValueKey, target: Option<&String>, source: Option<&String>) -> MirrorFinding {
+    let sentence = format!(
+        "{}. The value came from another source cluster, which has no topic here. To apply this source's value, run `{}` here.",
+        describe_difference(key, target, source),
+        alter_command(key, source)
+    );
+    MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
 }
 
 /// Reports a value that stays for migrated applications. Only the operator knows whether any of them uses it.

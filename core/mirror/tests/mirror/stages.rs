@@ -213,6 +213,65 @@ fn a_quota_that_changes_after_a_stage_needs_a_decision() {
     assert!(findings.contains(advice), "{findings}");
 }
 
+/// Follows a source with the id `cluster_id`, whose default client quota is `rate`. Returns the findings.
+fn follow_quota(fixture: &mut MirrorFixture, cluster_id: &str, rate: Option<f64>) -> String {
+    let key = (QuotaEntity(vec![("client-id".to_owned(), None)]), "producer_byte_rate".to_owned());
+    let quotas = Some(rate.map(|rate| (key, rate)).into_iter().collect());
+    let cluster_id = cluster_id.to_owned();
+    fixture.follow(&SourceCatalog { cluster_id, quotas, ..fixture.source.catalog() }).join("\n")
+}
+
+#[test]
+fn a_quota_of_a_rehearsal_with_another_source_needs_a_decision() {
+    let mut fixture = first_stage(&[]);
+    follow_quota(&mut fixture, CLUSTER, Some(10.0));
+    replace_mirror(&mut fixture, &Mirror { cluster_id: "production".to_owned(), ..mirror() });
+    for (rate, needs_decision) in [(Some(20.0), true), (None, true), (Some(10.0), false)] {
+        let findings = follow_quota(&mut fixture, "production", rate);
+        assert_eq!(findings.contains("came from another source"), needs_decision, "{findings}");
+        assert_eq!(findings.contains("--accept acls"), needs_decision, "{findings}");
+    }
+}
+
+#[test]
+fn a_copied_quota_follows_the_source_after_forget() {
+    let mut fixture = first_stage(&[]);
+    follow_quota(&mut fixture, CLUSTER, Some(10.0));
+    forget(&mut fixture);
+    follow_quota(&mut fixture, CLUSTER, Some(20.0));
+    let quota = fixture.image.quota(&QuotaEntity(vec![("client-id".to_owned(), None)]));
+    assert_eq!(quota.map(|it| it["producer_byte_rate"].to_string()).as_deref(), Some("20"));
+}
+
+#[test]
+fn a_denial_from_another_source_needs_a_decision_if_it_blocks_a_client_of_a_copy() {
+    let on_group = Acl { resource_type: ResourceType::Group, ..grant("readers") };
+    let denial = Acl { permission: Permission::Deny, ..on_group.clone() };
+    let mut fixture = with_authorizer(first_stage(&[]));
+    let entry = SourceRecord::Rule("staging".to_owned(), CopiedRule::Acl(denial.clone()), true);
+    let records = vec![
+        Record::Security(SecurityRecord::Acl(denial, true)),
+        Record::Mirror(MirrorRecord::Source(Box::new(entry))),
+    ];
+    commit_records(&mut fixture, records);
+    let acls = Some([grant(TOPIC), on_group].into_iter().collect());
+    let findings = fixture.follow(&SourceCatalog { acls, ..fixture.source.catalog() }).join("\n");
+    assert!(findings.contains("another source cluster") && findings.contains("--accept acls"), "{findings}");
+}
+
+#[test]
+fn the_exclusion_of_a_deleted_rehearsal_needs_a_decision() {
+    let mut fixture = first_stage(&[]);
+    let options = Box::new(MirrorOptions { excluded_acls: LATER.to_owned(), ..MirrorOptions::default() });
+    commit_records(
+        &mut fixture,
+        vec![Record::Mirror(MirrorRecord::Options(MIRROR_NAME.to_owned(), options))],
+    );
+    replace_mirror(&mut fixture, &mirror());
+    let findings = check_later_stage(&mut fixture, &[grant(LATER)], &[]);
+    assert!(findings.contains("ends the exclusion. Otherwise `promote` needs --accept acls"), "{findings}");
+}
+
 #[test]
 fn a_later_mirror_copies_a_deleted_denial_again() {
     let acls = [Acl { permission: Permission::Deny, ..grant(LATER) }];

@@ -211,6 +211,34 @@ fn an_exclusion_removes_a_copied_grant_and_keeps_a_copied_denial() {
 }
 
 #[test]
+fn a_denial_that_was_deleted_during_a_trial_needs_a_decision() {
+    let (source, target) = (start_with_acls(), start_with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders");
+    old.run_ok("acl allow --user * --operation all --topic orders");
+    old.run_ok("acl deny --user eve --operation read --topic orders");
+    new.mirror(&old);
+    new.run_ok("acl remove --permission deny --user eve");
+    new.run_ok("topic delete orders");
+    new.run_ok("mirror create old --wait");
+    new.assert_output("mirror promote old", 1, "Access therefore differs from the source");
+}
+
+#[test]
+fn the_metrics_count_an_open_decision_of_a_standby_as_a_difference() {
+    let (source, target) = (start_with_acls(), start_with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders");
+    old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+    new.run_ok(&format!("mirror create old --from {} --interval 100ms --standby", old.address));
+    new.run_ok("acl allow --user tester --operation read --topic orders");
+    new.run_ok("mirror status old --wait");
+    eventually(r#"highwater_mirror_findings{mirror="old",verdict="differs"} 1"#, || {
+        target.admin_get("/metrics").1
+    });
+}
+
+#[test]
 fn a_topic_that_the_source_hides_is_named_before_and_after_its_promotion() {
     let (source, target) = (start_with_acls(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
