@@ -1,8 +1,8 @@
 //! Groups backups into branches, and determines which branches fit a request. These functions perform no I/O.
 
-use super::RestoreReceipt;
+use super::{RestoreReceipt, UploadFilter};
 use crate::backup::BackupName;
-use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 
 /// The relation of a generation's first backup to an earlier backup, its parent. The parent of any other backup is the
@@ -27,6 +27,14 @@ impl Origin {
             Self::Restored(parent) | Self::Forked(parent) | Self::SameCluster(parent) => Some(parent),
             Self::Rejoined { own, .. } => Some(own),
             Self::Unknown => None,
+        }
+    }
+
+    /// Returns the parent if the generation's own cluster has written it.
+    const fn own_parent(self) -> Option<BackupName> {
+        match self {
+            Self::SameCluster(own) | Self::Rejoined { own, .. } => Some(own),
+            Self::Restored(_) | Self::Forked(_) | Self::Unknown => None,
         }
     }
 
@@ -210,10 +218,7 @@ impl History {
     /// Whether the cluster that wrote `backup` also wrote `next`, in the same generation or in its following one.
     fn is_same_cluster(&self, backup: BackupName, next: BackupName) -> bool {
         backup.generation == next.generation
-            || matches!(
-                self.origins.get(&next.generation),
-                Some(Origin::SameCluster(own) | Origin::Rejoined { own, .. }) if *own == backup
-            )
+            || self.origins.get(&next.generation).is_some_and(|origin| origin.own_parent() == Some(backup))
     }
 
     /// Returns the id of the branch with the highest generation, which is normally that of the store's owner.
@@ -242,20 +247,44 @@ impl History {
         self.branches.iter().find(|branch| branch.backups.contains(&backup))
     }
 
-    /// Returns the generations of `backup` and its [successors](Self::successors).
-    pub(crate) fn generations_from(&self, id: u32, backup: BackupName) -> SortedSet<u32> {
-        self.successors(id, backup).iter().chain([&backup]).map(|name| name.generation).collect()
+    /// Returns the filter for the uploads of the cluster that wrote `backup` and its [successors](Self::successors).
+    pub fn uploads_from(&self, id: u32, backup: BackupName) -> UploadFilter {
+        let chain = [vec![backup], self.successors(id, backup)].concat();
+        let mut filter = UploadFilter::default();
+        for generation in chain.chunk_by(|a, b| a.generation == b.generation) {
+            let last = generation[generation.len() - 1];
+            let is_forked = chain.last() != Some(&last) && self.next_in_generation(last).is_some();
+            filter.add_generation(last.generation, is_forked.then_some(last.offset));
+        }
+        filter
     }
 
-    /// Returns the backups that the cluster which wrote `backup` has written afterwards in the history of the branch
-    /// `id`, oldest first.
+    /// Returns the backups that the cluster which wrote `backup` has written afterwards, oldest first.
+    ///
+    /// The branch `id` decides only which backup comes first. The others follow the cluster across its reclaims, on any
+    /// branch, because it may upload the records of a time before that first backup only after a reclaim.
     pub fn successors(&self, id: u32, backup: BackupName) -> Vec<BackupName> {
-        let later = self.backups_after(id, backup);
-        let pairs = std::iter::once(&backup).chain(&later).zip(&later);
-        pairs
-            .take_while(|(previous, next)| self.is_same_cluster(**previous, **next))
-            .map(|(_, next)| *next)
-            .collect()
+        let first = self.backups_after(id, backup).into_iter().next();
+        let first = first.filter(|next| self.is_same_cluster(backup, *next));
+        std::iter::successors(first, |previous| {
+            self.first_after_reclaim(*previous).or_else(|| self.next_in_generation(*previous))
+        })
+        .collect()
+    }
+
+    /// Returns the first backup of the latest generation in which the cluster of `backup` has continued from it.
+    fn first_after_reclaim(&self, backup: BackupName) -> Option<BackupName> {
+        let (&generation, _) = self.origins.iter().rev().find(|(generation, origin)| {
+            **generation > backup.generation && origin.own_parent() == Some(backup)
+        })?;
+        self.branches.iter().flat_map(|it| &it.backups).copied().find(|name| name.generation == generation)
+    }
+
+    fn next_in_generation(&self, backup: BackupName) -> Option<BackupName> {
+        self.branches.iter().find_map(|branch| {
+            let next = branch.backups.get(branch.backups.binary_search(&backup).ok()? + 1)?;
+            (next.generation == backup.generation).then_some(*next)
+        })
     }
 
     /// Returns the backups that follow `backup` in the history of the branch `id`, oldest first.

@@ -6,11 +6,14 @@
 //! ```
 //!
 //! The backups of one generation form a chain. The generation's [`RestoreReceipt`] records the parent of the first, as a
-//! timeline's history file does in PostgreSQL, so the format of a backup is the same in all releases.
+//! timeline's history file does in PostgreSQL, so the format of a backup is the same in all releases. After a reclaim, the
+//! parent is the reclaiming cluster's own last backup, which the lease tokens identify.
 
 mod branches;
+mod fork;
 mod receipt;
 mod search;
+mod uploads;
 mod writers;
 
 pub use branches::{Branch, History, Origin};
@@ -19,6 +22,7 @@ pub use receipt::{
 };
 pub use search::{BackupSummary, SelectedBackup, newest_backup};
 pub(crate) use search::{NameUsage, find_name_usage, find_topics, load_backup};
+pub use uploads::UploadFilter;
 pub use writers::BackupWriter;
 pub(crate) use writers::find_rival_writers;
 
@@ -36,36 +40,38 @@ pub async fn load(store: &dyn Store) -> Result<History, StoreError> {
     let mut origins = SortedMap::from_iter(
         receipts.iter().filter_map(|(generation, receipt)| Some((*generation, receipt.origin()?))),
     );
-    let mut last_backups = Vec::new();
-    for generation in backups.chunk_by(|a, b| a.generation == b.generation) {
+    let generations = Vec::from_iter(backups.chunk_by(|a, b| a.generation == b.generation));
+    for (index, generation) in generations.iter().enumerate().skip(1) {
         let first = generation[0];
-        if !last_backups.is_empty() && !origins.contains_key(&first.generation) {
-            origins.insert(first.generation, infer_origin(store, first, &last_backups).await?);
+        if !origins.contains_key(&first.generation) {
+            origins.insert(first.generation, infer_origin(store, first, &generations[..index]).await?);
         }
-        last_backups.extend(generation.last());
     }
     let mut history = History::new(&backups, origins);
     history.receipts = receipts;
     Ok(history)
 }
 
-/// Determines whether `first` certainly continues one of `last_backups`, the final backups of the earlier generations.
+/// Determines whether `first` certainly continues a backup of one of the `earlier` generations.
 async fn infer_origin(
     store: &dyn Store,
     first: BackupName,
-    last_backups: &[BackupName],
+    earlier: &[&[BackupName]],
 ) -> Result<Origin, StoreError> {
     let Ok(child) = load_backup(store, first).await? else { return Ok(Origin::Unknown) };
     let mut contained = None;
-    for &name in last_backups.iter().rev() {
+    for (&name, preceding) in earlier.iter().rev().filter_map(|backups| backups.split_last()) {
         let Ok(parent) = load_backup(store, name).await? else { continue };
-        if is_own_history(&child.image, &parent.image) && name.offset <= first.offset {
-            return Ok(
-                contained.map_or(Origin::SameCluster(name), |other| Origin::Rejoined { own: name, other })
-            );
-        }
-        if contained.is_none() && has_same_uploads(&child.image, &parent.image) {
-            contained = Some(name);
+        let own = if is_own_history(&child.image, &parent.image) && name.offset <= first.offset {
+            Some(name)
+        } else {
+            if contained.is_none() && has_same_uploads(&child.image, &parent.image) {
+                contained = Some(name);
+            }
+            Box::pin(fork::find_last_shared_backup(store, preceding, &parent.image, &child)).await?
+        };
+        if let Some(own) = own {
+            return Ok(contained.map_or(Origin::SameCluster(own), |other| Origin::Rejoined { own, other }));
         }
         if contained.is_some() && parent.image.store_mark() == child.image.store_mark() {
             // The cluster was rolled back, so an earlier generation would skip a part of its own history.

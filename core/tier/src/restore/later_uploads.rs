@@ -3,7 +3,7 @@
 use super::reader::PartitionObjectReader;
 use super::{RepairObjects, RestoreProgress, VERSION_LEAP};
 use crate::backup::MetadataBackup;
-use crate::history::partitions_of;
+use crate::history::{UploadFilter, partitions_of};
 use crate::names::{ObjectKind, ObjectName, TOPICS_PREFIX, partition_prefix, split_topic, topic_prefix};
 use crate::parallel;
 use crate::store::{Store, StoreError, list_parsed};
@@ -13,7 +13,7 @@ use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::Timestamp;
 
 impl PartitionObjectReader<'_> {
-    /// Lists the manifests that were written in `generations` after the pointer `saved`, in order. `leader_epoch` is the
+    /// Lists the manifests among `uploads` that were written after the pointer `saved`, in order. `leader_epoch` is the
     /// partition's epoch in the backup.
     ///
     /// A manifest need not be in any backup, because leaders upload only committed records. The earliest ones come
@@ -22,7 +22,7 @@ impl PartitionObjectReader<'_> {
         &self,
         saved: &ManifestPointer,
         leader_epoch: LeaderEpoch,
-        generations: &SortedSet<u32>,
+        uploads: &UploadFilter,
     ) -> Result<Vec<ObjectId>, StoreError> {
         let parse = |name: &str| {
             ObjectName::parse(name).filter(|name| name.kind == ObjectKind::Manifest).map(|name| name.id)
@@ -31,33 +31,25 @@ impl PartitionObjectReader<'_> {
         // A leap in the version marks a topic that an earlier release has restored under the same id.
         let versions = saved.version + 1..saved.version + VERSION_LEAP / 2;
         ids.retain(|id| {
-            generations.contains(&id.generation)
-                && versions.contains(&id.version)
-                && id.leader_epoch >= leader_epoch
+            uploads.contains(id) && versions.contains(&id.version) && id.leader_epoch >= leader_epoch
         });
         ids.sort_unstable();
         Ok(ids)
     }
 }
 
-/// Returns the topics with records that were uploaded after `backup` in `generations`, each with the earliest time after
+/// Returns the topics with records among the `uploads` after `backup`, each with the earliest time after
 /// the backup that includes them all. Searches only the topics `only`, unless that is empty. Downloads no chunks.
 pub(super) async fn find_ends_of_uploads(
     store: &dyn Store,
     backup: &MetadataBackup,
-    generations: &SortedSet<u32>,
+    uploads: &UploadFilter,
     only: &[TopicId],
 ) -> Result<SortedMap<TopicId, Timestamp>, StoreError> {
     let mut searches = Vec::new();
     for topic in backup.image.topics().filter(|topic| only.is_empty() || only.contains(&topic.id)) {
         for partition in partitions_of(topic) {
-            searches.push(Box::pin(newest_later_timestamp(
-                store,
-                backup,
-                generations,
-                &topic.name,
-                partition,
-            )));
+            searches.push(Box::pin(newest_later_timestamp(store, backup, uploads, &topic.name, partition)));
         }
     }
     let after_backup = Timestamp(backup.name.time.0.saturating_add(1));
@@ -70,15 +62,15 @@ pub(super) async fn find_ends_of_uploads(
     Ok(ends)
 }
 
-/// Returns the topics that were created after `backup`, and have uploaded records in `generations`.
+/// Returns the topics that were created after `backup`, and have records among `uploads`.
 pub(super) async fn find_unsaved_topics(
     store: &dyn Store,
     backup: &MetadataBackup,
-    generations: &SortedSet<u32>,
+    uploads: &UploadFilter,
 ) -> Result<SortedSet<TopicId>, StoreError> {
     let is_unsaved = |name: &ObjectName| {
         name.kind == ObjectKind::Chunk
-            && generations.contains(&name.id.generation)
+            && uploads.contains(&name.id)
             && name.id.metadata_offset > backup.name.offset
             && backup.image.topic_by_id(name.partition.topic_id).is_none()
     };
@@ -98,7 +90,7 @@ pub(super) async fn find_unsaved_topics(
 async fn newest_later_timestamp(
     store: &dyn Store,
     backup: &MetadataBackup,
-    generations: &SortedSet<u32>,
+    uploads: &UploadFilter,
     topic: &str,
     partition: TopicPartition,
 ) -> Result<Option<(TopicId, Timestamp)>, StoreError> {
@@ -109,7 +101,7 @@ async fn newest_later_timestamp(
     let epoch = backup.image.partition(partition).map_or(LeaderEpoch(0), |state| state.leader_epoch);
     let mut newest = None;
     // Retention and compaction remove records from the later manifests, so each one may have the highest timestamp.
-    for id in reader.later_manifests(&saved, epoch, generations).await? {
+    for id in reader.later_manifests(&saved, epoch, uploads).await? {
         let Some(manifest) = reader.unreferenced_manifest(id, saved.end).await? else { continue };
         let later = manifest.entries.iter().filter(|entry| entry.end > saved.end);
         newest = newest.max(later.map(|entry| entry.max_timestamp).max());

@@ -41,8 +41,8 @@ pub(super) async fn find_branches_ahead(
         let Some(newest) = newest_backup(store, &branch.backups[first..]).await? else { continue };
         let name = newest.backup.name;
         let image = &newest.backup.image;
-        let generations = history.generations_from(branch.id, name);
-        let mut later_uploads = find_ends_of_uploads(store, &newest.backup, &generations, &[]).await?;
+        let uploads = history.uploads_from(branch.id, name);
+        let mut later_uploads = find_ends_of_uploads(store, &newest.backup, &uploads, &[]).await?;
         later_uploads.retain(|_, end| name != restored || *end > restored_until);
         let is_ahead = |partition: TopicPartition| {
             let Some(&own) = ends.get(&partition) else { return true };

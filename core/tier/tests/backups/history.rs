@@ -82,6 +82,8 @@ proptest! {
                     prop_assert_eq!(history.base_backups(fitting[0], at).pop(), Some(pair[0]));
                     prop_assert_eq!(history.successors(fitting[0].id, pair[0]).first().copied(), Some(pair[1]));
                     prop_assert!(history.fitting_branches(at, None).contains(&fitting[0]));
+                    let later = Vec::from_iter(own.iter().copied().filter(|name| *name > pair[0]));
+                    prop_assert_eq!(history.successors(fitting[0].id, pair[0]), later);
                 }
             }
         }

@@ -4,6 +4,7 @@ mod backups;
 mod omissions;
 mod open_cluster;
 mod other_clusters;
+mod reclaims;
 mod second_attempts;
 mod settings;
 mod topics;

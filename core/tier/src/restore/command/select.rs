@@ -2,7 +2,7 @@
 
 use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
 use crate::backup::BackupName;
-use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
+use crate::history::{self, BackupSummary, Branch, History, SelectedBackup, UploadFilter};
 use crate::relocation::StoreMove;
 use crate::restore::later_uploads::find_ends_of_uploads;
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
@@ -164,14 +164,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     /// Returns the time of the last record that was uploaded after the selected backup, as some are before a crash.
     async fn find_end_of_store(&self, selection: &Selection) -> Result<Option<Timestamp>, RestoreError> {
         let backup = &selection.selected.backup;
-        let generations = selection.history.generations_from(selection.branch, backup.name);
+        let uploads = selection.history.uploads_from(selection.branch, backup.name);
         let mut topics = Vec::from_iter(selection.topic_id);
         // A record can reach a backup before its schema does. After an older backup, the later schemas may instead
         // belong to the successor of a deleted topic.
         if selection.topic_id.is_some() && selection.is_newest && !self.params.skip_schemas {
             topics.push(SCHEMAS_TOPIC_ID);
         }
-        let search = find_ends_of_uploads(&*self.source.store, backup, &generations, &topics);
+        let search = find_ends_of_uploads(&*self.source.store, backup, &uploads, &topics);
         let ends = self.request(self.source, "searching for later uploads", search).await?;
         Ok(ends.into_values().max())
     }
@@ -272,17 +272,39 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         selected: &mut SelectedBackup,
         at: Timestamp,
     ) -> Result<PointInTime, RestoreError> {
-        let generations = history.generations_from(branch.id, selected.backup.name);
+        let uploads = Box::pin(self.read_upload_filter(history, branch, selected.backup.name)).await?;
         let is_latest = self.params.at.is_none();
         for name in history.successors(branch.id, selected.backup.name) {
             let reading = history::load_backup(&*self.source.store, name);
             match self.request(self.source, "reading the next backup", reading).await? {
-                Ok(next) => return Ok(PointInTime { at, generations, next: Some(next.image), is_latest }),
+                Ok(next) => return Ok(PointInTime { at, uploads, next: Some(next.image), is_latest }),
                 Err(reason) if !selected.unreadable.contains(&reason) => selected.unreadable.push(reason),
                 Err(_) => {}
             }
         }
-        Ok(PointInTime { at, generations, next: None, is_latest })
+        Ok(PointInTime { at, uploads, next: None, is_latest })
+    }
+
+    /// Returns the filter for the uploads after `backup`, including those that a clone's uploads resemble.
+    async fn read_upload_filter(
+        &self,
+        history: &History,
+        branch: &Branch,
+        backup: BackupName,
+    ) -> Result<UploadFilter, RestoreError> {
+        let mut uploads = history.uploads_from(branch.id, backup);
+        let mut previous = backup;
+        for name in history.successors(branch.id, backup) {
+            if name.generation != previous.generation && uploads.is_forked(previous.generation) {
+                let reading = history::load_backup(&*self.source.store, name);
+                let Ok(next) = self.request(self.source, "reading a later backup", reading).await? else {
+                    continue;
+                };
+                uploads.add_manifests(&next.image);
+            }
+            previous = name;
+        }
+        Ok(uploads)
     }
 
     /// Returns the topics of `branch` that `name` may refer to. With a time, these are the topics that had the name

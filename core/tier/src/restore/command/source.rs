@@ -190,10 +190,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<(), StoreError> {
         let store = &*self.source.store;
         let backup = &selection.selected.backup;
-        let generations = selection.history.generations_from(selection.branch, backup.name);
+        let uploads = selection.history.uploads_from(selection.branch, backup.name);
         let is_last = selection.point.as_ref().map_or(self.params.at.is_none(), |point| point.next.is_none());
         if is_last && selection.topic_id.is_none() {
-            plan.unsaved_topics = find_unsaved_topics(store, backup, &generations).await?;
+            plan.unsaved_topics = find_unsaved_topics(store, backup, &uploads).await?;
             // The registry's topic has a fixed id, and a restore brings it back without a backup.
             plan.unsaved_topics.retain(|id| plan.partitions.iter().all(|end| end.partition.topic_id != *id));
         }
@@ -217,10 +217,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         if selection.is_foreign {
             let backup = &selection.selected.backup;
-            let generations = selection.history.generations_from(selection.branch, backup.name);
+            let uploads = selection.history.uploads_from(selection.branch, backup.name);
             let from = schemas_pointer(&backup.image).end;
-            let later =
-                LaterSchemas::read(store, &backup.image, &generations, &registry, from, progress).await?;
+            let later = LaterSchemas::read(store, &backup.image, &uploads, &registry, from, progress).await?;
             registry.foreign_max_ids.extend(later.last.current.max_ids().map(|(context, max)| SchemaId {
                 context: context.into(),
                 number: i32::try_from(max).unwrap_or(i32::MAX),

@@ -5,6 +5,7 @@
 
 use super::cut::slice_batches;
 use super::{PointInTime, RestoreState};
+use crate::history::UploadFilter;
 use crate::manifest::Manifest;
 use crate::names::ObjectName;
 use crate::parallel;
@@ -39,11 +40,11 @@ pub(in crate::restore) struct LaterSchemas {
 }
 
 impl LaterSchemas {
-    /// Applies to `restored` the records from offset `from` on that were uploaded in `generations` after `backup`.
+    /// Applies to `restored` the records from offset `from` on that are among the `uploads` after `backup`.
     pub(in crate::restore) async fn read(
         store: &dyn Store,
         backup: &MetadataImage,
-        generations: &SortedSet<u32>,
+        uploads: &UploadFilter,
         restored: &BackupSchemas,
         from: Offset,
         progress: &RestoreProgress,
@@ -52,7 +53,7 @@ impl LaterSchemas {
         let mut reader =
             PartitionObjectReader::new(store, &no_objects, progress, SCHEMAS_TOPIC, SCHEMAS_PARTITION);
         let epoch = backup.partition(SCHEMAS_PARTITION).map_or(LeaderEpoch(0), |state| state.leader_epoch);
-        let manifests = reader.later_manifests(&schemas_pointer(backup), epoch, generations).await?;
+        let manifests = reader.later_manifests(&schemas_pointer(backup), epoch, uploads).await?;
         let mut last = restored.clone();
         let mut history = Vec::new();
         let mut end = from;
@@ -164,7 +165,7 @@ impl RestoreState {
         // The plan reports the damage before the cut.
         let (restored, _) = read_schemas(store, self, progress).await?;
         let cut = schemas_pointer(&self.image).end;
-        let later = LaterSchemas::read(store, backup, &point.generations, &restored, cut, progress).await?;
+        let later = LaterSchemas::read(store, backup, &point.uploads, &restored, cut, progress).await?;
         if later.history.is_empty() && later.damage.is_empty() {
             return Ok(());
         }

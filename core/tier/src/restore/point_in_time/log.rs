@@ -112,7 +112,7 @@ impl<'a> LogExtension<'a> {
             commits: Vec::new(),
             next_commits: SortedMap::new(),
         };
-        let later = log.reader.later_manifests(&saved, leader_epoch, &point.generations).await?;
+        let later = log.reader.later_manifests(&saved, leader_epoch, &point.uploads).await?;
         let Some(&newest) = later.last() else {
             log.check_end_of_store().await?;
             return Ok(log);

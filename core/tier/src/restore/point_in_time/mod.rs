@@ -20,7 +20,7 @@ use super::{
     RestoreScope,
 };
 use crate::backup::MetadataBackup;
-use crate::history::{RestoreReceipt, partitions_of};
+use crate::history::{RestoreReceipt, UploadFilter, partitions_of};
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
@@ -38,8 +38,8 @@ use std::ops::Range;
 #[derive(Clone, Debug)]
 pub struct PointInTime {
     pub at: Timestamp,
-    /// The generations in which the backup's cluster has continued the backup's branch.
-    pub generations: SortedSet<u32>,
+    /// Selects the later uploads of the backup's cluster.
+    pub uploads: UploadFilter,
     /// The metadata of that cluster's next backup, which define the topics and partitions that were created in between.
     pub next: Option<MetadataImage>,
     /// Whether the operator has requested the latest state, so that `at` is only the time of the last uploaded record.

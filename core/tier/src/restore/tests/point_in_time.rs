@@ -89,7 +89,9 @@ fn model(log: &[Write], saved: usize, at: i64) -> Vec<i64> {
 }
 
 fn point_at(at: i64, next: Option<MetadataImage>) -> PointInTime {
-    PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next, is_latest: false }
+    let mut uploads = crate::history::UploadFilter::default();
+    uploads.add_generation(0, None);
+    PointInTime { at: Timestamp(at), uploads, next, is_latest: false }
 }
 
 impl LostCluster {
