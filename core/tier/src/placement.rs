@@ -83,7 +83,7 @@ mod tests {
         };
         let original = Placement { directory_id: DirectoryId([1; 16]), inode: 12, host: "prod".to_owned() };
         let file_copy = Placement { inode: 13, ..original.clone() };
-        let snapshot = Placement { host: "staging".to_owned(), ..original.clone() };
+        let snapshot = Placement { host: "staging".to_owned(), ..original };
         let starts = [&original, &file_copy, &snapshot, &file_copy, &original];
         assert_eq!(starts.map(|it| verify(it, 0)), [Original, Changed, Changed, Changed, Original]);
         assert_eq!([&snapshot, &original].map(|it| verify(it, 1)), [Original, Changed]);
