@@ -35,6 +35,8 @@ use highwater_protocol::messages::{
 pub(super) const ALL_RECORDS_EXPIRED: &str = "All records of the topic are older than its retention, and would be deleted at once. Keep \
     them with --set retention.ms=-1, or accept that with --allow-expired-records.";
 
+const BACKUP: &str = "highwater.tiering.backup";
+
 /// The maximum number of notes for the operator in one restore response. Further notes are only counted.
 const NOTES_MAX: usize = 100;
 
@@ -139,6 +141,7 @@ impl RestorePlanner<'_> {
             self.prepare_empty_cluster(restoration)?;
             // The defaults come first: the settings of topics are checked against them.
             self.add_settings(&restoration.records)?;
+            self.keep_backups_enabled(&restoration.conditions.old_defaults)?;
             self.add_quotas(&restoration.records);
             self.add_users(&restoration.records)?;
             self.add_acls(restoration.records.iter().filter_map(|record| match record {
@@ -285,6 +288,32 @@ impl RestorePlanner<'_> {
             self.notes.push(message);
         }
         Ok(())
+    }
+
+    /// Turns backups on if the old cluster had them in its settings files, and this cluster has no value of its own. The
+    /// next backup would otherwise continue the branch without the records of the downloaded topics.
+    fn keep_backups_enabled(&mut self, old_defaults: &ConfigMap) -> Result<(), ApiError> {
+        let was_enabled = old_defaults.get(BACKUP).is_some_and(|value| value == "true");
+        if !was_enabled || self.controller.broker_config(self.context).tiering.back_up_all_topics {
+            return Ok(());
+        }
+        let resource = ConfigResource::BrokerDefault;
+        if self.context.static_config.contains_key(BACKUP)
+            || self.controller.latest.config(&resource).contains_key(BACKUP)
+        {
+            self.notes.push(format!(
+                "Warning: this cluster turns backups off, so its backups will lack the records of all topics that are \
+                 not tiered. `highwater config set {BACKUP}=true` keeps them."
+            ));
+            return Ok(());
+        }
+        self.notes
+            .push(format!("The old cluster had {BACKUP}=true, so the restore sets it for this cluster."));
+        self.add_settings(&[Record::Config {
+            resource,
+            name: BACKUP.to_owned(),
+            value: Some("true".to_owned()),
+        }])
     }
 
     fn add_quotas(&mut self, records: &[Record]) {

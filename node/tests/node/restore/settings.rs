@@ -1,8 +1,8 @@
 //! The settings and replicas of restored topics, where the restored backup alone would give the wrong ones.
 
 use super::omissions::{PRODUCE, SAVE_TEN_ORDERS, assert_line, at_now};
-use super::{Fixture, address};
-use crate::broker::harness::TEST_TIMEOUT;
+use super::{Fixture, address, numbers};
+use crate::broker::harness::{Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
 use serde_json::{Value, json};
 
@@ -146,5 +146,22 @@ fn the_limits_of_a_tiered_copy_are_explained() {
         "topic alter copy -c remote.storage.enable=false -c remote.log.delete.on.disable=true",
     ] {
         assert_line(&fixture.run(&bootstrap, command).2, &["deletes", "copy-0 (offsets 0 to 9)"]);
+    }
+}
+
+#[test]
+fn a_restored_cluster_keeps_backing_up_its_downloaded_topics() {
+    let fixture = Fixture::new();
+    let old = fixture.broker("old").start();
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    old.stop_cleanly();
+    for data in ["first", "second"] {
+        let url = format!("highwater.tiering.url={}", fixture.url());
+        let new = Serve::at(&fixture.dir.path().join(data)).set(&url).start();
+        let bootstrap = address(&new);
+        fixture.run_ok(&bootstrap, "restore URL --force --download --set remote.storage.enable=false");
+        assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
+        fixture.run_ok(&bootstrap, "backup now");
+        new.stop_cleanly();
     }
 }
