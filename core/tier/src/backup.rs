@@ -27,6 +27,9 @@ pub const BACKUPS_PREFIX: &str = "metadata/";
 /// The maximum tolerated difference between the clocks of two nodes, in milliseconds.
 const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
+/// How many backups per backup interval may ignore that interval because [topics have changed](has_changed_topics).
+const TOPIC_CHANGE_BACKUPS_MAX: usize = 5;
+
 const TAG: EnvelopeTag = *b"HWmd";
 
 /// The parsed object name of a metadata backup. Names sort first by the store's ownership generation, which
@@ -252,6 +255,17 @@ pub fn has_new_restored_or_internal_topic(saved: &MetadataImage, current: &Metad
     })
 }
 
+/// Whether a topic with uploaded records has been created or deleted since the `saved` metadata. A restore after a crash
+/// can neither bring back a topic that no backup names, nor omit one whose deletion no backup records.
+pub fn has_changed_topics(saved: &MetadataImage, current: &MetadataImage) -> bool {
+    let has_extra_topic = |image: &MetadataImage, other: &MetadataImage| {
+        image.pointers().any(|(partition, pointer)| {
+            pointer.has_records() && other.topic_by_id(partition.topic_id).is_none()
+        })
+    };
+    has_extra_topic(current, saved) || has_extra_topic(saved, current)
+}
+
 /// Whether a principal may have lost access since the `saved` metadata. The next backup then ignores the backup
 /// interval, because a restore after a crash includes later uploads, and would protect them with the earlier rules.
 pub fn has_restricted_access(saved: &MetadataImage, current: &MetadataImage) -> bool {
@@ -282,6 +296,8 @@ pub struct BackupSchedule {
     last: Option<(BackupName, Instant)>,
     /// When the last backup that followed a deletion of records started.
     deletion_saved_at: Option<Instant>,
+    /// When the last backups that followed a change of topics started, oldest first.
+    topic_changes_saved_at: [Option<Instant>; TOPIC_CHANGE_BACKUPS_MAX],
 }
 
 impl BackupSchedule {
@@ -322,6 +338,18 @@ impl BackupSchedule {
     /// Records that a deletion of records has caused the backup whose upload started at `started_at`.
     pub const fn record_deletion_saved(&mut self, started_at: Instant) {
         self.deletion_saved_at = Some(started_at);
+    }
+
+    /// Whether a [change of topics](has_changed_topics) may be backed up at once. That is allowed only a few times per
+    /// `interval`, because some applications create and delete topics constantly.
+    pub fn may_save_topic_change(&self, now: Instant, interval: Duration) -> bool {
+        self.topic_changes_saved_at[0].is_none_or(|saved_at| now.since(saved_at) >= interval)
+    }
+
+    /// Records that a change of topics has caused the backup whose upload started at `started_at`.
+    pub fn record_topic_change_saved(&mut self, started_at: Instant) {
+        self.topic_changes_saved_at[0] = Some(started_at);
+        self.topic_changes_saved_at.rotate_left(1);
     }
 
     /// Records that the backup `name`, whose upload started at `started_at`, is now in the store.

@@ -169,3 +169,29 @@ fn a_removed_grant_and_a_new_denial_restrict_access() {
     assert!(!backup::has_restricted_access(&denied, &without_acls));
     assert!(!backup::has_restricted_access(&denied, &denied));
 }
+
+#[test]
+fn topics_with_uploads_are_backed_up_at_once_a_few_times_per_interval() {
+    let mut cluster = ModelCluster::owning_new_store();
+    let empty = cluster.image.clone();
+    cluster.create_topic(1);
+    assert!(!backup::has_changed_topics(&empty, &cluster.image));
+    cluster.upload(1, false);
+    assert!(backup::has_changed_topics(&empty, &cluster.image));
+    let saved = cluster.image.clone();
+    cluster.upload(1, false);
+    assert!(!backup::has_changed_topics(&saved, &cluster.image));
+    cluster.delete_topic(1);
+    assert!(backup::has_changed_topics(&saved, &cluster.image));
+
+    let mut schedule = BackupSchedule::default();
+    let mut saved_seconds = Vec::new();
+    for second in 0..62 {
+        let now = Instant::ZERO + Duration::from_secs(second);
+        if schedule.may_save_topic_change(now, MINUTE) {
+            schedule.record_topic_change_saved(now);
+            saved_seconds.push(second);
+        }
+    }
+    assert_eq!(saved_seconds, [0, 1, 2, 3, 4, 60, 61]);
+}

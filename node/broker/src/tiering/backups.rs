@@ -108,11 +108,15 @@ impl BackupWriter<'_> {
             }
         }
         bucket.backups.lock().stale_since.get_or_insert(now.mono);
-        let saves_deletion = !is_urgent
-            && self.state.schedule.last().is_some()
+        let is_scheduled = !is_urgent && self.state.schedule.last().is_some();
+        let saves_topic_change = is_scheduled
+            && self.state.schedule.may_save_topic_change(now.mono, config.tiering.backup_interval)
+            && backup::has_changed_topics(&self.state.saved, &image);
+        let saves_deletion = is_scheduled
             && self.state.schedule.may_save_deletion(now.mono, config.tiering.backup_interval)
             && backup::has_deleted_records(&self.state.saved, &image);
         let skips_interval = is_urgent
+            || saves_topic_change
             || saves_deletion
             || backup::has_added_partitions(&self.state.saved, &image)
             || backup::has_restricted_access(&self.state.saved, &image)
@@ -125,6 +129,9 @@ impl BackupWriter<'_> {
         if let Ok(Some(name)) = self.write(&*store, generation, image.clone(), now.wall).await {
             tracing::debug!(%name, "wrote a metadata backup");
             self.state.schedule.record_written(now.mono, name);
+            if saves_topic_change {
+                self.state.schedule.record_topic_change_saved(now.mono);
+            }
             if saves_deletion {
                 self.state.schedule.record_deletion_saved(now.mono);
             }

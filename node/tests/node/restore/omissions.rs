@@ -84,6 +84,20 @@ fn a_restore_includes_the_uploads_after_the_newest_backup() {
 }
 
 #[test]
+fn a_recreated_topic_is_backed_up_without_waiting_for_the_interval() {
+    let fixture = Fixture::new();
+    let broker = fixture.broker("data").set("highwater.tiering.metadata.interval.ms=900000").start();
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, &["topic create orders --partitions 1", PRODUCE, "backup now"]);
+    fixture.run_all(&bootstrap, &["topic delete orders", "topic create orders --partitions 2"]);
+    fixture.run_ok(&bootstrap, &format!("{PRODUCE} --partition 1"));
+    fixture.run_all(&bootstrap, &["topic create late --partitions 1", "produce late --file ten.txt"]);
+    let report = fixture.wait_for_backup(&[("late", 1)]);
+    let partitions = report["partitions"].as_array().unwrap();
+    assert!(partitions.iter().any(|row| row["topic"] == "orders" && row["partition"] == 1), "{report}");
+}
+
+#[test]
 fn a_restore_that_leaves_out_the_last_uploads_starts_a_branch_and_names_them() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");
