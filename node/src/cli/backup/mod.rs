@@ -1,5 +1,6 @@
 //! `highwater backup`: manages a running cluster's backups in the object store. The active controller does the work.
 
+mod abandoned;
 pub(super) mod disabling;
 mod list;
 mod mark_moved;

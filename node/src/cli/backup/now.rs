@@ -1,5 +1,6 @@
 //! `highwater backup now`: exits with 0 only if a backup has every record that was committed when the command started.
 
+use super::abandoned::{self, AbandonedRange};
 use super::status::{Report, broker_fault, find_fault, logs, status, status_with_faults};
 use super::{send_command, unreadable};
 use crate::cli::restore::target::POLL_INTERVAL;
@@ -14,7 +15,8 @@ use highwater_operations::client::Client;
 use highwater_operations::random::random;
 use highwater_operations::tiers;
 use highwater_tier::control::{
-    BackupControlReply, BackupControlRequest, BackupGaps, BackupMode, BackupRequest, MissingObject,
+    BackupControlReply, BackupControlRequest, BackupGaps, BackupMode, BackupOverview, BackupRequest,
+    MissingObject,
 };
 use highwater_tier::upload::UploadShortfall;
 use serde::Serialize;
@@ -62,22 +64,35 @@ pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
             return preview(args, &client, output).await;
         }
         let reason = RefCell::new("the active controller has not answered yet".to_owned());
-        let work = with_progress(|| reason.borrow().clone(), back_up(args, &client, &reason));
-        let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
-            return Err(CliError::new(format!(
+        let mut abandoned_offsets = Vec::new();
+        let work = back_up(args, &client, &reason, &mut abandoned_offsets);
+        let work = with_progress(|| reason.borrow().clone(), work);
+        let done = tokio::time::timeout(args.timeout, work).await.unwrap_or_else(|_| {
+            Err(CliError::new(format!(
                 "the backup is not complete: {}\n  the uploads continue; the nodes' logs name any faults, and \
                  --timeout waits longer",
                 reason.borrow()
-            )));
-        };
-        let (report, not_reuploaded) = done?;
-        output.print(&report, Report::text)?;
+            )))
+        });
+        let losses = abandoned::describe(&abandoned_offsets);
+        let (report, not_reuploaded) = done.map_err(|error| error.with_suffix(&losses))?;
+        let result = BackupResult { status: &report, abandoned_offsets };
+        output.print(&result, |_| format!("{}{losses}", report.text()))?;
         report.check_all_are_uploaded()?;
         if !args.skip_lost {
             check_nothing_is_lost(&report)?;
         }
         check_reuploaded(&client, &not_reuploaded).await
     })
+}
+
+/// The output of a completed backup.
+#[derive(Serialize)]
+struct BackupResult<'a> {
+    #[serde(flatten)]
+    status: &'a Report,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    abandoned_offsets: Vec<AbandonedRange>,
 }
 
 /// The output of `--dry-run`.
@@ -125,11 +140,13 @@ async fn preview(args: &NowArgs, client: &Client, output: Output) -> Result<(), 
     if args.skip_lost { Ok(()) } else { check_nothing_is_lost(&preview.status) }
 }
 
-/// Returns the report on the backup, and the partitions that `--anew` has not uploaded again in full.
+/// Returns the report on the backup, and the partitions that `--anew` has not uploaded again in full. Adds the offsets
+/// that `--force` gives up to `abandoned_offsets`, even if the backup then fails.
 async fn back_up(
     args: &NowArgs,
     client: &Client,
     reason: &RefCell<String>,
+    abandoned_offsets: &mut Vec<AbandonedRange>,
 ) -> Result<(Report, Vec<String>), CliError> {
     let before = status(client, &args.topics).await?;
     let target_ranges = logs(client, &before).await;
@@ -140,9 +157,13 @@ async fn back_up(
             topics: args.topics.clone(),
             audit: true,
             reupload_all: std::mem::take(&mut reupload_all),
-            abandon_lost: args.force,
+            abandon_lost: false,
         };
-        let gaps = run_backup(client, request, reason).await?;
+        let gaps = if args.force {
+            run_forced_backup(client, request, &before, reason, abandoned_offsets).await?
+        } else {
+            run_backup(client, request, reason).await?
+        };
         check_missing(&gaps.missing)?;
         not_reuploaded.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
         let mut after = status(client, &args.topics).await?;
@@ -174,6 +195,28 @@ async fn back_up(
             )));
         }
     }
+}
+
+/// Runs `request`, and repeats it with the order to give records up if manifests are lost. The first run identifies the
+/// affected partitions, so that retention in the others does not count as a loss.
+async fn run_forced_backup(
+    client: &Client,
+    request: BackupRequest,
+    overview: &BackupOverview,
+    reason: &RefCell<String>,
+    abandoned_offsets: &mut Vec<AbandonedRange>,
+) -> Result<BackupGaps, CliError> {
+    let gaps = run_backup(client, request.clone(), reason).await?;
+    let lost_manifests = gaps.missing.iter().filter(|object| object.is_manifest);
+    let partitions = Vec::from_iter(lost_manifests.map(|object| object.partition.clone()));
+    if partitions.is_empty() {
+        return Ok(gaps);
+    }
+    let before = logs(client, overview).await;
+    let forced = BackupRequest { id: u64::from_le_bytes(random()?), abandon_lost: true, ..request };
+    let gaps = run_backup(client, forced, reason).await?;
+    abandoned_offsets.extend(abandoned::find(&partitions, &before, &logs(client, overview).await));
+    Ok(gaps)
 }
 
 /// Backs up `topic`, and replaces its lost objects. Returns whether it has saved all committed records in time,

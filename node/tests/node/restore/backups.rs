@@ -351,7 +351,8 @@ fn backup_status_and_backup_now_fail_if_a_restore_would_be_incomplete() {
     fixture.run_ok(&bootstrap, "produce rides --file ten.txt");
     fixture.assert_fails(&bootstrap, "backup now", "--force gives their records up");
     fixture.assert_fails(&bootstrap, "backup status", "the store has lost 1 object");
-    fixture.run_ok(&bootstrap, "backup now --force");
+    let report = fixture.run_ok(&bootstrap, "backup now --force");
+    assert!(report.contains("has given up") && report.contains("rides-0: offsets 0 to"), "{report}");
     fixture.run_ok(&bootstrap, "backup status --max-records 0");
 
     fixture.run_ok(&bootstrap, "config set highwater.tiering.backup=false");
