@@ -10,7 +10,7 @@ use crate::sealed::{self, EnvelopeTag};
 use crate::store::{Store, StoreError, StoreErrorKind, list_parsed};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
-use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
+use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::security::Acl;
 use highwater_core::sorted::SortedMap;
 use highwater_core::tier::ManifestPointer;
@@ -68,6 +68,8 @@ pub struct ReceiptDetails {
     pub restored_at: Option<Timestamp>,
     /// The original of a restored topic, then that original's own ancestors. Empty until the objects are copied.
     pub ancestors: Vec<Ancestor>,
+    /// The offsets up to which a read-only cluster restore has copied the partitions.
+    pub copied_ends: Vec<(TopicPartition, Offset)>,
 }
 
 /// A topic from which a restored topic was copied, directly or through other copies. The copy may outlive its

@@ -215,6 +215,12 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "the topic {name} was restored before, at {}, and lacks records that this request selects now\n  {REPLACE_TOPIC}",
             datetime::format(restored_at)
         )),
+        StaleCluster { topics, restored_at } => refusal(format!(
+            "this cluster was restored before, at {}, and lacks records that the store has now, of {}\n  \
+             --topic TOPIC --as NEW copies one topic again\n  {START_EMPTY}",
+            datetime::format(restored_at),
+            format_name_list(&topics)
+        )),
         ConsumersRunning { name, groups } => refusal(format!(
             "these groups subscribe to {name}, have no offsets for the restored topic, and could skip restored or new records: {}\n  \
              stop their consumers, restore the topic, set their offsets with `highwater group reset-offsets`, and then start them\n  \

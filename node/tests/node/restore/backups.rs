@@ -205,6 +205,11 @@ fn a_read_only_restore_does_not_affect_the_running_owner() {
     assert!((110_000_001..140_000_001).contains(&id), "{registered}");
     fixture.run_ok(&address(&owner), "produce orders --file ten.txt");
     fixture.run_ok(&address(&owner), "backup now");
+    fixture.assert_fails(
+        &bootstrap,
+        "restore URL --read-only",
+        "lacks records that the store has now, of orders",
+    );
 
     owner.kill();
     rival.kill();

@@ -111,6 +111,9 @@ pub enum RestoreError {
     NameTaken { name: String },
     /// An earlier run with the same parameters created the topic `name`, but this run would restore further records.
     StaleCopy { name: String, restored_at: Timestamp },
+    /// An earlier run with the same parameters restored this cluster read-only, but the source now has further records of
+    /// these topics.
+    StaleCluster { topics: Vec<String>, restored_at: Timestamp },
     /// Members of these groups subscribe to this name, which an earlier topic has had.
     ConsumersRunning { name: String, groups: Vec<String> },
     /// The selected backup could not be read again, so garbage collection may be deleting the topic.

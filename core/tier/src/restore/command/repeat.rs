@@ -3,14 +3,14 @@
 use super::lineage::TopicRestore;
 use super::{
     PartitionRange, ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
-    RestoreParams, RestoreStore, RestoreTarget, Selection, ranges,
+    RestoreParams, RestoreStore, RestoreTarget, Selection, Verification, ranges,
 };
 use crate::history::{self, ReceiptDetails, RequestedTime, RestoreReceipt, partitions_of};
 use crate::ownership::OwnershipMarker;
 use crate::restore::{RestoreOptions, RestorePlan, RestoreScope};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::restoration::{ExistingTopic, RestoreTargetSummary};
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
@@ -31,6 +31,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     /// Returns the receipt that records this run.
     pub(super) fn receipt(&self, selection: &Selection, plan: &RestorePlan) -> RestoreReceipt {
         let requested = self.requested();
+        let is_cluster_copy = self.params.is_read_only && selection.topic_id.is_none();
+        let copied = if is_cluster_copy { &plan.partitions[..] } else { &[] };
         let details = ReceiptDetails {
             time: requested.details.time,
             branch: Some(selection.branch),
@@ -43,6 +45,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             replication: plan.requested_replication(),
             restored_at: Some(self.host.now().wall),
             ancestors: Vec::new(),
+            copied_ends: copied.iter().filter_map(|end| Some((end.partition, end.saved?.end))).collect(),
         };
         RestoreReceipt { backup: Some(selection.selected.backup.name), details, ..requested }
     }
@@ -74,8 +77,48 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             Some(_) if selects_own_backup => Err(own_backups),
             Some(difference) => Err(RestoreError::ClusterRestoredDifferently(difference)),
             None if self.has_deleted_topic(home, marker.generation, summary).await? => Err(own_backups),
-            None => Ok(restored_before(&earlier, marker.created_at, Vec::new())),
+            None => {
+                let topics = Box::pin(self.find_stale_topics(&earlier, marker.generation, summary)).await?;
+                if topics.is_empty() {
+                    Ok(restored_before(&earlier, marker.created_at, Vec::new()))
+                } else {
+                    Err(RestoreError::StaleCluster { topics, restored_at: marker.created_at })
+                }
+            }
         }
+    }
+
+    /// Returns the user topics in which the request of the `earlier` cluster restore now selects records that it did not
+    /// copy. Only the source of a read-only restore keeps its owner, and can grow.
+    async fn find_stale_topics(
+        &self,
+        earlier: &RestoreReceipt,
+        generation: u32,
+        summary: &RestoreTargetSummary,
+    ) -> Result<Vec<String>, RestoreError> {
+        let details = &earlier.details;
+        // The receipt of an earlier release has no details.
+        if !self.params.is_read_only || details.branch.is_none() {
+            return Ok(Vec::new());
+        }
+        let at = details.time.as_ref().map(|time| time.at).or(self.params.at);
+        let params = RestoreParams { at, branch: details.branch, ..self.params.clone() };
+        let options = self.options(generation, summary, Verification::Downloads);
+        let selection = match (RestoreCommand { params: &params, ..*self }).select(options, None).await {
+            Err(RestoreError::NoBackup(_)) => return Ok(Vec::new()),
+            result => result?,
+        };
+        let backup = &selection.selected.backup;
+        let state = self.read_state(backup, selection.point.as_ref(), RestoreScope::Cluster, options).await?;
+        let copied = SortedMap::from_iter(details.copied_ends.iter().copied());
+        let has_grown = |partition| {
+            state.image.pointer(partition).is_some_and(|pointer| {
+                pointer.has_records() && copied.get(&partition).is_none_or(|end| pointer.end > *end)
+            })
+        };
+        let stale =
+            state.image.topics().filter(|topic| !topic.is_internal() && partitions_of(topic).any(has_grown));
+        Ok(stale.map(|topic| topic.name.to_string()).collect())
     }
 
     /// Returns whether a backup of the cluster has a user topic that the cluster lacks. The operator then wants that topic
