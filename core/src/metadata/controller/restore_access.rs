@@ -47,14 +47,14 @@ impl Controller {
             has_acls = !original.acls.is_empty() && before != DefaultAccess::Unchecked;
             let was_protected =
                 has_acls || before == DefaultAccess::Denied || (may_have_denied && original.is_foreign);
+            let existing = self.topic_acls(&topic.name);
             let rules = if original.is_foreign {
                 original.acls.clone()
             } else if was_protected && self.latest.topic_by_id(original.id).is_none() {
-                plan.reconcile(&original.acls, &self.topic_acls(&original.name))
+                plan.reconcile(original, &self.topic_acls(&original.name), &existing)
             } else {
                 self.topic_acls(&original.name)
             };
-            let existing = self.topic_acls(&topic.name);
             relies_on_default = was_protected && rules.is_empty() && existing.is_empty();
             let is_protected_here = !original.is_foreign && (!rules.is_empty() || !is_open);
             if was_protected || is_protected_here {
@@ -111,9 +111,11 @@ impl Controller {
 }
 
 impl AccessPlan {
-    /// Returns the rules of a deleted topic: the denials of both its `saved` and the `current` ACLs for its name, and the
-    /// grants that both have. Any other grant may have been revoked on purpose, or be meant for a later topic.
-    fn reconcile(&mut self, saved: &[Acl], current: &[Acl]) -> Vec<Acl> {
+    /// Returns the rules of an `original` that is deleted or on another branch: the denials of both its saved and the
+    /// `current` ACLs for its name, and the grants that both have. Any other grant may have been revoked on purpose, or be
+    /// meant for a later topic. `existing` are the ACLs that already apply to the restored name.
+    fn reconcile(&mut self, original: &OriginalTopic, current: &[Acl], existing: &[Acl]) -> Vec<Acl> {
+        let saved = &original.acls;
         let is_kept = |acl: &Acl| {
             acl.permission == Permission::Deny || (is_implied(acl, saved) && is_implied(acl, current))
         };
@@ -123,6 +125,16 @@ impl AccessPlan {
                 "This cluster lacks these ACLs of the backup, so they do not return: {}. If you need one, grant it with \
                  `highwater acl allow` on the name of the restored topic.",
                 format_acls(&revoked)
+            ));
+        }
+        let newer =
+            Vec::from_iter(current.iter().filter(|acl| !is_kept(acl) && !is_implied(acl, existing)).cloned());
+        if !newer.is_empty() {
+            self.notes.push(format!(
+                "The backup lacks these current grants on {}, so the restored topic does not receive them: {}. If you need \
+                 one, grant it with `highwater acl allow` on the name of the restored topic.",
+                original.name,
+                format_acls(&newer)
             ));
         }
         saved.iter().chain(current).filter(|acl| is_kept(acl)).cloned().collect()

@@ -165,3 +165,20 @@ fn a_restored_cluster_keeps_backing_up_its_downloaded_topics() {
         new.stop_cleanly();
     }
 }
+
+#[test]
+fn a_copy_names_the_current_grants_that_it_does_not_receive() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_ok(&address(&old), "acl allow -u ada -o read -t orders");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let at = at_now();
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    old.stop_cleanly();
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    fixture
+        .run_all(&bootstrap, &[&format!("restore URL --force {at}"), "acl allow -u bob -o read -t orders"]);
+    let report = fixture.run_ok(&bootstrap, "restore URL --branch 0 --topic orders --as copy");
+    assert_line(&report, &["lacks these current grants on orders", "User:bob"]);
+}
