@@ -169,9 +169,10 @@ pub(crate) fn validate_topic_tiering(
     if !reader.boolean(REMOTE_STORAGE) {
         if was_enabled && !reader.boolean("remote.log.delete.on.disable") {
             return Err(InvalidTopicConfig::Conflict(
-                "Turning remote.storage.enable off deletes the topic's records in the object store. To do so, set \
-                 remote.log.delete.on.disable=true with it. To keep them and only stop uploading, leave it on and \
-                 set remote.log.copy.disable=true"
+                "Turning remote.storage.enable off deletes the topic's records in the object store, which may be their \
+                 only copy. To keep them, leave remote.storage.enable=true; an AlterConfigs request must repeat it. To \
+                 stop uploading, also set remote.log.copy.disable=true. To delete the records, turn it off together \
+                 with remote.log.delete.on.disable=true"
                     .to_owned(),
             ));
         }

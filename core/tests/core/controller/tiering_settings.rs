@@ -53,7 +53,10 @@ fn a_tiered_topic_requires_a_store_and_prevents_its_removal() {
     assert!(alter_brokers_error(&mut harness, URL, None).contains("orders needs the object store"));
 
     commit_pointer(&mut harness, 1, PointerKind::Tiered);
-    assert!(alter_topic_error(&mut harness, &[(ENABLE, None)]).contains("remote.log.delete.on.disable=true"));
+    let refusal = alter_topic_error(&mut harness, &[(ENABLE, None)]);
+    let (safe_remedy, _) = refusal.split_once("remote.log.delete.on.disable").unwrap();
+    assert!(safe_remedy.contains("leave remote.storage.enable=true"), "{refusal}");
+    assert!(refusal.contains("remote.log.delete.on.disable=true"));
     assert_eq!(
         alter_topic_error(&mut harness, &[(ENABLE, None), ("remote.log.delete.on.disable", Some("true"))]),
         ""
