@@ -77,10 +77,16 @@ impl ClockJumpDetector {
         self.jump
     }
 
-    /// Returns the forward jump that this process has observed, as long as it waits before it expires data by the new
-    /// time.
-    pub fn pending_forward_jump(&self) -> Option<ClockJump> {
-        self.jump.filter(|jump| jump.ahead_ms > 0 && !self.is_jump_at_startup)
+    /// Returns the jump whose new time the node does not trust yet, unless downtime may explain it.
+    pub fn pending_jump(&self) -> Option<ClockJump> {
+        self.jump.filter(|jump| jump.ahead_ms < 0 || !self.is_jump_at_startup)
+    }
+
+    /// Returns the time with which the node stamps offset commits. After a jump backwards, that is the expected time.
+    /// The commits would otherwise appear old, and expire, as soon as the clock is corrected.
+    pub fn commit_time(&self, now: Now) -> Timestamp {
+        let is_behind = self.ahead_ms(now) < -TOLERANCE_MS;
+        if is_behind { self.expected_wall_time(now.mono) } else { now.wall }
     }
 
     /// Returns the time that the wall clock would show at `at` if it had not jumped.
@@ -144,16 +150,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_forward_jump_of_a_running_node_is_pending() {
+    fn a_jump_is_pending_unless_it_may_be_downtime() {
         let mut detector = ClockJumpDetector::new(on_day(10));
         assert!(detector.restore(on_day(10), on_day(9).wall, HOUR).is_some());
         let mut check = |day, wait| {
             detector.check(on_day(day), wait);
-            detector.pending_forward_jump().map(|jump| jump.ahead_ms / DAY_MS)
+            detector.pending_jump().map(|jump| jump.ahead_ms / DAY_MS)
         };
         assert_eq!(check(10, HOUR), None, "the node may only have been down");
         assert_eq!(check(39, HOUR), Some(30));
-        assert_eq!(check(5, HOUR), None);
+        assert_eq!(check(5, HOUR), Some(-4));
         assert_eq!(check(39, Duration::ZERO), None, "the node has accepted the time");
     }
 }

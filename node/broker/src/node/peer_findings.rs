@@ -49,9 +49,10 @@ impl Node {
                 "Synchronise the clocks. Until then, data expire by a time that most nodes have reached.";
             return Some(NodeFinding::new(self.id(), FindingKind::ClockSkew, problem, remedy));
         }
-        let jump = self.clock().pending_forward_jump()?;
+        let jump = self.clock().pending_jump()?;
+        let direction = if jump.ahead_ms > 0 { "ahead" } else { "back" };
         let problem = format!(
-            "its clock has jumped {} min ahead, and data will expire by the new time after highwater.clock.jump.wait.ms",
+            "its clock has jumped {} min {direction}, and it will trust the new time after highwater.clock.jump.wait.ms",
             minutes(jump.ahead_ms)
         );
         let remedy =

@@ -63,6 +63,7 @@ use highwater_core::cell::PartitionCell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::hosted::decode_log_entries;
+use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_core::coordinator::lost_markers::LoadingTransactions;
 use highwater_core::coordinator::{
     Coordinator, CoordinatorRequest, CoordinatorShard, Coordinators, LogLoadId,
@@ -252,7 +253,9 @@ impl Partition {
     ) -> Result<R, CellPoisoned> {
         let mut deliveries = PartitionDeliveries::default();
         let mut state = self.cell.lock().inspect_err(|_| self.report_panic())?;
-        let result = work(&mut state, self.shell.clock.now(), &mut deliveries);
+        let clock = &self.shell.clock;
+        let now = if &*self.topic == OFFSETS_TOPIC { clock.now_for_commits() } else { clock.now() };
+        let result = work(&mut state, now, &mut deliveries);
         deliveries.is_damaged |= state.storage.take_damage();
         self.schedule_background_work(&mut state);
         drop(state);

@@ -148,6 +148,13 @@ impl Clock {
         Now { wall: self.correct(now.wall), ..now }
     }
 
+    /// Like [`Clock::now`], but the wall time is at least [`ClockJumpDetector::commit_time`].
+    pub(crate) fn now_for_commits(&self) -> Now {
+        let now = self.uncorrected();
+        let wall = self.jump_detector.lock().commit_time(now);
+        Now { wall: self.correct(wall), ..now }
+    }
+
     /// Raises `wall` to the time of most nodes, if this node's clock is far behind theirs.
     fn correct(&self, wall: Timestamp) -> Timestamp {
         let majority_start_ms = self.majority_start_ms.load(Ordering::Relaxed);
@@ -249,9 +256,9 @@ impl Clock {
         self.jump_detector.lock().check(self.uncorrected(), wait)
     }
 
-    /// See [`ClockJumpDetector::pending_forward_jump`].
-    pub(crate) fn pending_forward_jump(&self) -> Option<ClockJump> {
-        self.jump_detector.lock().pending_forward_jump()
+    /// See [`ClockJumpDetector::pending_jump`].
+    pub(crate) fn pending_jump(&self) -> Option<ClockJump> {
+        self.jump_detector.lock().pending_jump()
     }
 
     /// Returns the timestamp that the node persists so that its next process can detect a clock jump. It is the

@@ -1,6 +1,6 @@
 //! A broker inside the test's process, whose clock the test advances.
 
-use super::client::{Client, FETCH_VERSION};
+use super::client::{Client, FETCH_VERSION, Membership, with_retries};
 use super::harness::TEST_TIMEOUT;
 use crate::retry::Retry;
 use highwater::broker::Broker;
@@ -148,5 +148,27 @@ async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
         are_retained(&client).await == (false, false)
     })
     .await;
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_offset_that_is_committed_while_the_clock_is_behind_survives_its_correction() {
+    let dir = tempfile::tempdir().unwrap();
+    let time = FastForward::default();
+    let error = WallClockOffset::default();
+    let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
+    client.create_topic("ancient", 1, &[]).await;
+    client.create_topic("t", 1, &[]).await;
+    // A group's first member creates the offsets topic.
+    client.join("other").await;
+
+    error.set(-30 * 24 * 3_600_000);
+    let without_member = Membership { group: "g".to_owned(), member_id: String::new(), generation: -1 };
+    with_retries("the commit", || client.commit(&without_member, "t", 0, 1)).await;
+    error.set(0);
+    for _ in 0..3 {
+        advance_and_run_retention(&time, &client, HOUR).await;
+    }
+    assert_eq!(client.committed("g", "t", 0).await, 1);
     broker.shutdown().await.unwrap();
 }
