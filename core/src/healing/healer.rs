@@ -4,7 +4,7 @@
 //! No method here scans the partitions. The host plans from a [`ClusterSnapshot`] without holding any lock.
 
 use super::{Downtimes, HealingPolicy, StorageReport};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, ConfigMap};
 use crate::ids::{BrokerId, Offset, TopicPartition};
 use crate::metadata::{HealingMark, MetadataImage, PlanContext, Record};
 use crate::sorted::{SortedMap, SortedSet};
@@ -73,6 +73,9 @@ pub struct ClusterSnapshot {
     pub(super) image: Arc<MetadataImage>,
     pub(super) policy: HealingPolicy,
     pub(super) config: BrokerConfig,
+    /// The controller's node and its static settings, from which the topics' defaults follow.
+    pub(super) node: BrokerId,
+    pub(super) static_config: ConfigMap,
     pub(super) downtimes: Downtimes,
     /// How long this node has been the active controller.
     pub(super) active_for: Duration,
@@ -181,6 +184,8 @@ impl Healer {
             lost_logs: image.failed_replicas().filter(has_been_failed_for_delay).collect(),
             policy,
             config,
+            node: context.node,
+            static_config: context.static_config.clone(),
             downtimes,
             active_for: self.term.map_or(Duration::ZERO, |term| now.since(term.since)),
             reports,

@@ -95,13 +95,23 @@ impl<'a> RepairPlanner<'a> {
 
     /// Returns the configured replication factor of a coordinator's topic, as far as there are brokers for it.
     /// Returns 0 for any other topic, whose factor its creator chose.
+    ///
+    /// While brokers are lacking, also returns 0 if writes would need every replica. With a second replica and
+    /// `min.insync.replicas=2`, for example, the failure of either node would stop them.
     fn intended_replicas(&self, topic: &Topic) -> usize {
         let Some(InternalTopic::Coordinated(internal)) = InternalTopic::identify(&topic.name, topic.id)
         else {
             return 0;
         };
         let configured = internal.settings(&self.snapshot.config).replication_factor;
-        usize::try_from(configured).unwrap_or(0).min(self.brokers.len())
+        let configured = usize::try_from(configured).unwrap_or(0);
+        if configured <= self.brokers.len() {
+            return configured;
+        }
+        let ClusterSnapshot { image, node, static_config, .. } = self.snapshot;
+        let min_isr = image.topic_config(*node, static_config, topic.id).insync_replicas_min;
+        let has_spare_replica = usize::try_from(min_isr).is_ok_and(|min_isr| min_isr < self.brokers.len());
+        if has_spare_replica { self.brokers.len() } else { 0 }
     }
 
     fn is_in_unused_rack(&self, replicas: &[BrokerId], broker: BrokerId) -> bool {

@@ -238,6 +238,13 @@ fn only_internal_topics_get_more_replicas() {
 }
 
 #[test]
+fn an_internal_topic_does_not_grow_until_writes_would_have_a_spare_replica() {
+    let mut healing = HealingHarness::new("--", &[&[1]]);
+    healing.cluster.harness.create_one(assigned("__consumer_offsets", &[(0, &[1])]));
+    assert_eq!(healing.replicas_after_round(), "1 1");
+}
+
+#[test]
 fn an_internal_topic_keeps_a_factor_that_an_operator_has_lowered() {
     let mut healing = HealingHarness::new("---", &[&[1]]);
     let harness = &mut healing.cluster.harness;
