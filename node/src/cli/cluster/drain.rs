@@ -244,6 +244,23 @@ async fn plan_evacuation(
     Ok(placement.with_ongoing(moves, &evacuated))
 }
 
+/// Marks `node` as drained, and then repeats [`plan_evacuation`]. Of two concurrent decommissions, at least one then sees
+/// the other's mark, so they cannot each count on the other's node. Removes its own mark if too few nodes remain.
+async fn drain_and_plan_again(
+    client: &Client,
+    node: i32,
+    placement: &mut Placement,
+    assigned: &SortedSet<PartitionName>,
+) -> Result<Vec<Move>, CliError> {
+    let was_drained = !state::drained(client, &[node]).await.is_empty();
+    set_drained(client, node, true).await?;
+    let planned = plan_evacuation(client, node, placement, assigned).await;
+    if planned.is_err() && !was_drained {
+        set_drained(client, node, false).await?;
+    }
+    planned
+}
+
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
     let node = args.node.id;
     let dry_run = args.dry_run.is_set();
@@ -288,7 +305,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
         warn_about_leaderless(&placement, &assigned);
         return Ok(done);
     }
-    set_drained(client, node, true).await?;
+    let moves = drain_and_plan_again(client, node, &mut placement, &assigned).await?;
     let incomplete = |error| {
         after_applying(error, [format!("node {node} is drained, until `highwater cluster undrain {node}`")])
     };
@@ -509,7 +526,7 @@ async fn check_known(client: &Client, node: i32) -> Result<bool, CliError> {
 }
 
 fn unknown_broker(node: i32) -> CliError {
-    CliError::new(format!("no broker {node} is registered; `highwater cluster nodes` shows who is"))
+    CliError::new(format!("no broker {node} is registered; `highwater cluster nodes` lists the brokers"))
 }
 
 async fn set_drained(client: &Client, node: i32, is_drained: bool) -> Result<(), CliError> {

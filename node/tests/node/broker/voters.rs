@@ -43,6 +43,27 @@ fn a_growing_cluster_gets_three_voters_and_keeps_them_without_its_founder() {
 }
 
 #[test]
+fn concurrent_decommissions_do_not_count_on_each_others_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(dir.path(), "1").start();
+    let _others = ["2", "3", "4"].map(|id| join(node(dir.path(), id), &one));
+    run_ok(&one, &["topic", "create", "orders", "--partitions", "4", "--replication-factor", "3"]);
+    let results = std::thread::scope(|scope| {
+        let one = &one;
+        let commands =
+            ["3", "4"].map(|id| scope.spawn(move || try_run(one, &["cluster", "decommission", id])));
+        commands.map(|command| command.join().expect("the thread does not panic"))
+    });
+    let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+    assert!(
+        !errors.is_empty() && errors.iter().all(|error| error.contains("cannot be on 2 brokers")),
+        "{results:?}"
+    );
+    let succeeded = results.len() - errors.len();
+    wait_for_output(&one, &["cluster", "nodes"], |output| output.matches(" drained ").count() == succeeded);
+}
+
+#[test]
 fn decommission_does_not_let_an_empty_replica_replace_a_stopped_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(dir.path(), "1").start();
