@@ -176,7 +176,7 @@ pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
             .any(|partition| partition.complete.is_empty() && partition.unverified.is_empty())
         {
             note(
-                "a former replica may have a copy that this election ignores: start replaced nodes, run `highwater cluster \
+                "this election compares only the current replicas, and a former one may have a better copy: start replaced nodes, run `highwater cluster \
                  strays`, and see \"Use the log of a former replica\" in docs/lost-metadata.md",
             );
         }

@@ -335,7 +335,8 @@ pub(super) fn spread_over(
 /// Returns the error for a plan that needs more brokers.
 pub(super) fn too_few(few: TooFewBrokers) -> CliError {
     CliError::new(format!(
-        "{} cannot be on {}: add, start or undrain brokers, or lower the replication factor first",
+        "{} cannot be on {}: add, start or undrain brokers, or lower the replication factor first, with \
+         `highwater cluster reassign TOPIC --replication-factor N`",
         count(few.replicas as u64, "replica", "replicas"),
         count(few.brokers as u64, "broker", "brokers")
     ))

@@ -248,7 +248,7 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
     };
     if !until_none_left(client, "replicas in sync", Duration::from_secs(args.wait), left).await {
         let left = format_name_list(&left().await?);
-        return Err(CliError::new(format!("node {node} has not all of its replicas yet: {left}")));
+        return Err(CliError::new(format!("node {node} still lacks some of its replicas: {left}")));
     }
     let partitions = state::partitions(client).await?;
     let replicas = partitions.iter().filter(|partition| partition.replicas.contains(&node)).count();
@@ -314,7 +314,7 @@ async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
     let is_voter = async || Ok::<_, CliError>(voters(client).await?.voters.contains(&node));
     // The controller may move the vote between two of these queries.
     if !is_voter().await? && !is_replacing(client, node).await && !is_voter().await? {
-        note(format!("node {node} is no voter; `highwater cluster add-voter {node}` makes it one"));
+        note(format!("node {node} is no voter, so it needs no new vote"));
         return Ok(false);
     }
     if let Some(directory) = new_disk(client, node).await? {
