@@ -89,8 +89,11 @@ impl Copier {
         let mut permitted = self.import.prepare(desired).await?;
         let is_registry_following = self.import.topics.is_registry_following();
         let has_own_subjects = is_registry_following && self.has_own_subjects().await?;
-        if has_own_subjects {
+        let keeps_global_level = has_own_subjects || !is_registry_following;
+        if keeps_global_level {
             self.import.pin_global_level(&mut permitted);
+        }
+        if has_own_subjects {
             permitted.omit_shared_settings(&self.import.present);
         }
         let kept_levels = self.import.keep_local_levels(levels, &mut permitted).await?;
@@ -127,7 +130,7 @@ impl Copier {
         let mut deleted_subjects = self.deleted_shared_subjects();
         deleted_subjects.retain(|name| !purged.contains(name));
         let mut deviations = self.deviations(&failed);
-        if (has_own_subjects || !is_registry_following) && self.import.has_other_global_level() {
+        if keeps_global_level && self.import.has_other_global_level() {
             deviations.insert(0, "the global level".to_owned());
         }
         Ok(SchemaReport {

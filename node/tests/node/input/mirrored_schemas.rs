@@ -68,6 +68,22 @@ fn a_target_with_its_own_subjects_keeps_its_global_level() {
 }
 
 #[test]
+fn the_subjects_of_a_later_stage_get_the_current_global_level_of_the_source() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders pay --partitions 1").ok();
+    register(&source, "orders-value", "\"double\"");
+    register(&source, "pay-value", "\"double\"");
+    source.run("schema level --set NONE").ok();
+    mirror(&source, &target, "100ms");
+    target.run("mirror create old --wait").ok();
+    target.run("mirror promote old orders").ok();
+    source.run("schema level --set FULL").ok();
+    target.run("mirror promote old pay").ok();
+    assert!(query(&target, "schema level pay-value").contains("FULL"));
+    assert!(query(&target, "schema level orders-value").contains("NONE"));
+}
+
+#[test]
 fn a_read_only_registry_is_a_difference_on_a_standby() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders --partitions 1").ok();
