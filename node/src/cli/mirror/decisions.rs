@@ -37,6 +37,16 @@ impl AcceptArgs {
             .collect()
     }
 
+    /// Appends the open decisions to `error`, so that the operator learns of them before the next attempt.
+    pub(super) fn with_open_decisions(&self, error: CliError, status: &MirrorStatus) -> CliError {
+        let undecided = self.undecided(status, &status.findings());
+        if undecided.is_empty() {
+            error
+        } else {
+            error.with_suffix(format_args!("\n{}", list(&undecided).trim_end()))
+        }
+    }
+
     /// Refuses to promote the topics of `status` while a decision is open.
     pub(super) fn check(&self, status: &MirrorStatus) -> Result<(), CliError> {
         let findings = status.findings();

@@ -89,9 +89,15 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     let command = &MirrorControlRequest::DryRun(request(scope.clone()));
     let (effects, status) = args.connect.run(|client| async move {
         status_before(&client, scope).await?;
-        let reply = controller::send_scoped(&client, "promote", scope, command).await?;
+        let effects =
+            controller::send_scoped(&client, "promote", scope, command).await.and_then(controller::notes);
         // The dry run has just compared both clusters.
-        Ok((controller::notes(reply)?, controller::status(&client, "promote", scope).await?))
+        let status = controller::status(&client, "promote", scope).await;
+        match (effects, status) {
+            (Ok(effects), status) => Ok((effects, status?)),
+            (Err(error), Ok(status)) => Err(args.accepted.with_open_decisions(error, &status)),
+            (Err(error), Err(_)) => Err(error),
+        }
     })?;
     args.accepted.check(&status)?;
     let findings = [status.findings(), registry_notes(&status.mirror)].concat();

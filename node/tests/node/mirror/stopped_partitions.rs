@@ -184,4 +184,6 @@ fn a_wait_names_the_topics_that_another_mirror_has() {
     new.run_ok(&format!("mirror create first --from {} --topics orders --wait", old.address));
     let second = format!("mirror create second --from {} --topics orders,payments --wait", old.address);
     new.assert_output(&second, 0, "has not waited for that mirror");
+    new.run_ok(&format!("mirror create third --from {} --topics orders", old.address));
+    new.assert_output("mirror verify third", 1, "No topic was compared");
 }

@@ -124,6 +124,10 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
         let (status, catalog, mut findings) = settled_comparison(&client, &clusters, scope).await?;
         escalate_for_standby(&mut findings, &status.copies());
+        if status.topics.is_empty() && findings.iter().any(MirrorFinding::is_in_other_mirror) {
+            let sentence = "No topic was compared, because other mirrors have all selected topics. Verify those mirrors.";
+            findings.push(MirrorFinding::new(FindingVerdict::Unknown, sentence));
+        }
         let mut verified = Verified::of(&status, &findings);
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
