@@ -204,9 +204,7 @@ impl TargetTopic<'_> {
                 Some((FindingVerdict::Note, format!("{difference}, which would shut all producers out.")))
             }
             SettingRule::Excluded
-                if name.starts_with("retention.")
-                    && !settings.contains_key(name)
-                    && is_lower_limit(&target_value, source_value) =>
+                if !settings.contains_key(name) && deletes_more(name, &target_value, source_value) =>
             {
                 let loss = "so this cluster's default deletes records that the source keeps";
                 Some((
@@ -237,6 +235,15 @@ impl TargetTopic<'_> {
             }
         }
     }
+}
+
+/// Whether the setting `name` deletes records with `target_value` that it retains with `source_value`.
+fn deletes_more(name: &str, target_value: &str, source_value: &str) -> bool {
+    if name == CLEANUP_POLICY {
+        let is_at_source = |policy: &str| split_list(source_value).any(|it| it.eq_ignore_ascii_case(policy));
+        return !split_list(target_value).all(is_at_source);
+    }
+    name.starts_with("retention.") && is_lower_limit(target_value, source_value)
 }
 
 /// Whether the setting is a `max.message.bytes` so small that no record fits. Operators use such a value to
