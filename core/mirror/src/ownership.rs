@@ -277,9 +277,11 @@ impl TargetTopics {
         self.has_migrated && !self.has_promoted_topic && !self.has_unattributed_promotion()
     }
 
-    /// Whether a subject names no topic, and may have a trial's changes. `subject` has no context prefix.
+    /// Whether a subject names no topic, and may have a trial's changes that the mirror does not undo. A trial can also
+    /// leave topics behind, which then look like the target's own. `subject` has no context prefix.
     pub fn is_subject_left_by_rollback(&self, subject: &str) -> bool {
-        self.is_rolled_back() && self.origin_of_subject(subject).is_none()
+        let is_retained_for_own_topics = self.is_registry_following() && self.may_have_own_applications();
+        (self.is_rolled_back() || is_retained_for_own_topics) && self.origin_of_subject(subject).is_none()
     }
 
     /// Whether a subject names no topic, so that both promoted topics and copies may use it. `subject` has no context

@@ -127,12 +127,10 @@ impl Import {
     /// Returns the global level and those of shared subjects, where they differ after a complete rollback.
     fn leftover_levels(&self) -> Vec<LevelDifference> {
         let Self { desired, present, topics, .. } = self;
-        if !topics.is_rolled_back() {
-            return Vec::new();
-        }
+        let global = topics.is_rolled_back().then_some("");
         let shared =
             present.subjects.keys().filter(|name| topics.is_subject_left_by_rollback(subject::split(name).1));
-        let differences = std::iter::once("").chain(shared.map(String::as_str)).filter_map(|scope| {
+        let differences = global.into_iter().chain(shared.map(String::as_str)).filter_map(|scope| {
             desired.settings(scope)?;
             let source_level = effective_level(desired, scope)?;
             // A subject without a level is correct once its wider scope is, which has a finding of its own.

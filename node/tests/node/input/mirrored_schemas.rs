@@ -84,6 +84,18 @@ fn the_subjects_of_a_later_stage_get_the_current_global_level_of_the_source() {
 }
 
 #[test]
+fn a_topic_of_the_target_does_not_hide_the_changes_to_a_shared_subject() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders --partitions 1").ok();
+    target.run("topic create drill-out --partitions 1").ok();
+    register(&source, "common", "\"int\"");
+    mirror(&source, &target, "100ms");
+    target.run("mirror create old --wait").ok();
+    register(&target, "common", "\"long\"");
+    target.run("mirror promote old").assert_exit(1, &["common", "--accept schemas"]);
+}
+
+#[test]
 fn a_read_only_registry_is_a_difference_on_a_standby() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders --partitions 1").ok();
