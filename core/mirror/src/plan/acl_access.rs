@@ -196,10 +196,13 @@ fn removal_command(grant: &Acl) -> String {
 
 impl SyncDraft<'_> {
     /// Asks for a decision about a grant that only the target has, if the source may have taken over from the target
-    /// and revoked it since, or if the target is a standby. The mirror never removes such a grant, because
+    /// and revoked it since, if the target is a standby, or if a trial may have left it. The mirror never removes such a grant, because
     /// it may be the operator's own access.
     pub(super) fn failback_finding(&self, acl: &Acl, access: &AccessComparison<'_>) -> Option<MirrorFinding> {
-        let is_suspect = self.is_source_promoted || self.image().mirrors().is_standby(self.name);
+        let undoes_block = self.inherited_rules.contains(&CopiedRule::AppliedBlock(acl.clone()));
+        let may_be_from_trial = self.copied_rules.contains(&CopiedRule::RepeatedCopy) && !undoes_block;
+        let is_suspect =
+            self.is_source_promoted || self.image().mirrors().is_standby(self.name) || may_be_from_trial;
         if !is_suspect || acl.permission != Allow || access.is_ignored(acl) {
             return None;
         }
@@ -211,7 +214,7 @@ impl SyncDraft<'_> {
             return None;
         }
         let sentence = format!(
-            "Only this cluster has this ACL: {acl}. If the source has revoked it, run `{}` here. \
+            "Only this cluster has this ACL: {acl}. If the source has revoked it, or a trial has left it, run `{}` here. \
              To keep it, add it at the source, or run \
              `highwater mirror create {} --exclude-acls PATTERN`, which also removes the copied grants that match.",
             removal_command(acl),

@@ -115,10 +115,8 @@ impl SyncDraft<'_> {
         // All mirrors of the source share the entries, so one mirror's exclusions must not end any.
         let ended = self.inherited_rules.iter().filter(|rule| match rule {
             CopiedRule::WithheldBlock(acl) => !is_only_at_source(acl),
-            // The entry shows that the operator deleted the denial in order to undo the block.
-            CopiedRule::AppliedBlock(acl) if acl.permission == Permission::Deny && is_only_at_source(acl) => {
-                false
-            }
+            // The entry shows that the operator deleted the denial, or added the grant, in order to undo the block.
+            CopiedRule::AppliedBlock(acl) if is_only_at_source(acl) => false,
             CopiedRule::AppliedBlock(acl) => !is_applied(acl) && !changing.contains(&acl),
             _ => false,
         });

@@ -280,7 +280,7 @@ fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_repeated_copy_dif
         (acl(Deny, Topic, "a1", "ada"), false, Some("acl remove")),
         (acl(Deny, Group, "readers", "ada"), false, Some("acl remove")),
         (acl(Deny, Topic, "a1", "bob"), false, None),
-        (acl(Allow, Topic, "a1", "bob"), false, None),
+        (acl(Allow, Topic, "a1", "bob"), false, Some("acl remove")),
     ];
     let mut migration = Migration::new(0);
     for (acl, is_at_source, _) in &cases {

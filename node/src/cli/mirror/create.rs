@@ -211,6 +211,7 @@ async fn wait_for_copy(
     if status.topics.is_empty() {
         check_empty_mirror(&scope.mirror, &found)?;
     }
+    found.extend(findings::already_writable_note(&status));
     let is_standby = escalate_for_standby(&mut found, &status.copies());
     let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);
     if is_standby && !differences.is_empty() {

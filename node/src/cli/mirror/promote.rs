@@ -100,7 +100,8 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         }
     })?;
     args.accepted.check(&status)?;
-    let findings = [status.findings(), registry_notes(&status.mirror)].concat();
+    let mut findings = [status.findings(), registry_notes(&status.mirror)].concat();
+    findings.extend(findings::already_writable_note(&status));
     let findings = findings::within(&findings, &scope.topics);
     let mut found = FindingsReport::of(&findings);
     let text = lines(&effects) + &found.human();
@@ -167,6 +168,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
                 )]
             });
             findings.extend(registry_notes(&before.mirror));
+            findings.extend(findings::already_writable_note(&before));
             if args.fence && !is_repeated && scope.topics.is_empty() {
                 findings.extend(earlier_fences_note(&before));
             }

@@ -225,6 +225,31 @@ fn a_denial_that_was_deleted_during_a_trial_needs_a_decision() {
 }
 
 #[test]
+fn a_second_attempt_names_the_topics_and_grants_of_the_first() {
+    let (source, target) = (start_with_acls(), start_with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders prices");
+    new.mirror(&old);
+    new.run_ok("mirror promote old");
+    new.run_ok("acl allow --user tester --operation read --topic orders");
+    new.run_ok("topic delete orders");
+    new.assert_output("mirror create old --wait", 0, "that they have got here since: prices.");
+    new.assert_output("mirror promote old", 1, "a trial has left it");
+    new.assert_output("mirror promote old --accept acls", 0, "that they have got here since: prices.");
+}
+
+#[test]
+fn an_excluded_cleanup_policy_does_not_leave_a_compacted_topic_to_the_default() {
+    let (source, target) = (start_broker(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create state --config cleanup.policy=compact");
+    new.run_ok(&format!("mirror create old --from {} --exclude-settings cleanup.policy --wait", old.address));
+    new.assert_output("mirror promote old", 1, "default deletes records that the source keeps");
+    new.run_ok("topic alter state --config cleanup.policy=compact");
+    new.run_ok("mirror promote old");
+}
+
+#[test]
 fn the_metrics_count_an_open_decision_of_a_standby_as_a_difference() {
     let (source, target) = (start_with_acls(), start_with_acls());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));

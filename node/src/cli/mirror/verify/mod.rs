@@ -128,6 +128,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
             let sentence = "No topic was compared, because other mirrors have all selected topics. Verify those mirrors.";
             findings.push(MirrorFinding::new(FindingVerdict::Unknown, sentence));
         }
+        findings.extend(findings::already_writable_note(&status));
         let mut verified = Verified::of(&status, &findings);
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
