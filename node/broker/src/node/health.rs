@@ -75,7 +75,7 @@ impl Node {
     fn removed_files_finding(&self) -> Option<NodeFinding> {
         let problem = match self.healing().removed_replica_count() {
             _ if self.data_dir().is_removed() => {
-                "its data directory was removed or emptied, so its replicas and its vote end with its process"
+                "its data directory was removed or has lost essential files, so its replicas or its vote end with its process"
                     .to_owned()
             }
             0 => return None,

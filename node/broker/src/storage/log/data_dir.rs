@@ -375,10 +375,13 @@ impl DataDir {
         Ok(Space { total: space.total.saturating_sub(reserved), ..space })
     }
 
-    /// Checks that nobody has removed or emptied the directory. Writes to open files would not reveal that.
+    /// Checks that nobody has removed or emptied the directory, or removed its metadata log. Writes to open files would not reveal that.
     pub(crate) fn check_presence(&self) {
         let properties = read_properties(&*self.context.disk, &self.path);
-        self.is_removed.store(matches!(properties, Ok(None)), Relaxed);
+        let metadata_dir = self.path.join(dir_name(METADATA_TOPIC, PartitionIndex(0)));
+        let lacks_metadata =
+            self.context.disk.list(&metadata_dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        self.is_removed.store(matches!(properties, Ok(None)) || lacks_metadata, Relaxed);
     }
 
     /// Returns the result of the last [`check_presence`](Self::check_presence). Does not access the disk.
