@@ -5,6 +5,7 @@
 //!
 //! | the replica that learns of the recovery | what it does |
 //! | --- | --- |
+//! | learns of it from an address that neither its settings nor its metadata name | ignores it, because the peer may run on a copied disk |
 //! | has had no leader for a while, or none in this process | joins the recovered quorum |
 //! | has just had a leader | defers the decision until one of the other rows applies |
 //! | leads a majority, or still has a leader later on | refuses the recovery, and persists that |
@@ -18,7 +19,7 @@ use super::message::{FetchOutcome, FetchReply, QuorumMessage};
 use super::superseding::has_recovery_between;
 use super::voters::ReplicaKey;
 use crate::guard;
-use crate::ids::{BrokerId, LeaderEpoch};
+use crate::ids::{BrokerId, LeaderEpoch, Offset};
 use crate::machine::Outbox;
 use crate::time::{Instant, Now};
 
@@ -46,6 +47,8 @@ pub enum OtherQuorumKind {
     Recovered,
     /// The local quorum was recovered from the other one, which still works.
     Original,
+    /// The other quorum was recovered from the local one, and its node has an address that the local node does not expect.
+    Unlisted,
 }
 
 impl OtherQuorum {
@@ -59,6 +62,9 @@ impl OtherQuorum {
             OtherQuorumKind::Original => {
                 "leads the quorum that a recovery was meant to replace, and does not join the recovered one"
             }
+            OtherQuorumKind::Unlisted => {
+                "belongs to a recovered quorum at an unknown address, and is ignored"
+            }
         }
     }
 
@@ -71,6 +77,10 @@ impl OtherQuorum {
             OtherQuorumKind::Recovered | OtherQuorumKind::Original => {
                 "Clients can write to both quorums, so stop one of them now. See \"If the old quorum still works\" in \
                  docs/recovery.md"
+            }
+            OtherQuorumKind::Unlisted => {
+                "If it runs on a copy of a disk, stop it. If it is the survivor of your recovery, restart the other nodes with \
+                 its current address in --initial-controllers"
             }
         }
     }
@@ -87,7 +97,16 @@ impl Quorum {
         self.refused_recovery = Some(epoch);
     }
 
-    /// Returns the last node that has shown itself in another quorum, until it joins this one or its process ends.
+    /// Records whether `peer` listens at an address that this node's settings or metadata name.
+    pub fn set_peer_listed(&mut self, peer: BrokerId, is_listed: bool) {
+        if is_listed {
+            self.unlisted_peers.remove(&peer);
+        } else {
+            self.unlisted_peers.insert(peer);
+        }
+    }
+
+    /// Returns the last node that has shown itself in another quorum, until it joins this one or its connection ends.
     pub const fn other_quorum(&self) -> Option<OtherQuorum> {
         self.other_quorum
     }
@@ -117,12 +136,17 @@ impl Quorum {
         let is_refused = self.refused_recovery.is_some_and(|refused| are_of_one_quorum(refused, epoch));
         // Wiped or rolled-back controllers work, too, but a recovery from a node that has refused them repairs them.
         let is_contested = self.may_have_working_quorum(now) && !self.forked_replicas.contains(&from);
-        if guard!(QuorumRecoveryUncontested, !is_refused && !is_contested) {
+        // A replica with an empty log has nothing to lose.
+        let is_unlisted = self.unlisted_peers.contains(&from.id) && self.log.end > Offset::ZERO;
+        if guard!(QuorumRecoveryUncontested, !is_refused && !is_contested && !is_unlisted) {
+            self.other_quorum = None;
             return false;
         }
         let announced = AnnouncedRecovery { peer: from.id, epoch, received_at: now.mono };
         if is_refused || self.leads_majority(now) {
             self.refuse_recovery(now, announced, out);
+        } else if is_unlisted {
+            self.report_other_quorum(OtherQuorum { peer: from.id, kind: OtherQuorumKind::Unlisted }, out);
         } else {
             self.deferred_recovery.get_or_insert(announced);
         }

@@ -170,6 +170,8 @@ pub struct Quorum {
     /// An epoch of the recovered quorum that this replica has refused, in this process or an earlier one.
     refused_recovery: Option<LeaderEpoch>,
     other_quorum: Option<OtherQuorum>,
+    /// The peers that listen at an address that neither the settings nor the metadata name.
+    unlisted_peers: SortedSet<BrokerId>,
     /// The random number that this process writes into the first batch of its terms.
     term_nonce: u64,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
@@ -253,6 +255,7 @@ impl Quorum {
             deferred_recovery: None,
             refused_recovery: None,
             other_quorum: None,
+            unlisted_peers: SortedSet::new(),
             term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),
@@ -538,6 +541,7 @@ impl Quorum {
 
     fn handle_link_up(&mut self, now: Now, peer: BrokerId, out: &mut Outbox<QuorumEffect>) {
         self.expire_history_verdict(peer);
+        self.forget_other_quorum(peer);
         if self.dead_peer == Some(peer) {
             self.dead_peer = None;
         }

@@ -30,6 +30,11 @@ impl<T, V> QuorumCell<T, V> {
         }
     }
 
+    /// See [`Quorum::set_peer_listed`](crate::quorum::Quorum::set_peer_listed).
+    pub fn set_peer_listed(&mut self, peer: BrokerId, is_listed: bool) {
+        self.quorum.set_peer_listed(peer, is_listed);
+    }
+
     /// Returns the change of voters that is in progress or proposed, if this node is the active controller.
     pub fn proposed_voter_change(&self, now: Instant) -> Option<ProposedVoterChange> {
         if !self.quorum.is_active() {

@@ -35,7 +35,9 @@ impl FrameHandler for ControllerCell {
         let payload = concat_payload(frame.payload);
         let from = ReplicaKey { id: from.id, directory_id: DirectoryId(from.directory_id) };
         let is_reachable = self.is_active().then(|| self.shell.peers.is_reachable(from.id));
+        let is_listed = self.shell.peers.has_listed_address(from.id);
         self.run_step(|state, now| {
+            state.cell.set_peer_listed(from.id, is_listed);
             if let Some(is_reachable) = is_reachable {
                 state.cell.set_peer_reachable(from.id, is_reachable);
             }

@@ -115,6 +115,8 @@ pub(crate) struct KnownAddresses {
     pub(crate) configured: SortedMap<BrokerId, PeerAddress>,
     /// The addresses from the metadata.
     pub(crate) recorded: SortedMap<BrokerId, PeerAddress>,
+    /// The configured addresses of controllers whose ids are unknown.
+    pub(crate) bootstrap_servers: Vec<PeerAddress>,
 }
 
 /// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
@@ -314,6 +316,15 @@ impl Peers {
     /// Returns the listening address that `peer` announced when it connected to this node, if it has connected.
     pub(crate) fn announced_address(&self, peer: BrokerId) -> Option<PeerAddress> {
         self.dispatcher.announced_addresses.lock().get(&peer).cloned()
+    }
+
+    /// Whether the settings or the metadata name the address of `peer`. A peer that has announced none was dialed at such
+    /// an address.
+    pub(crate) fn has_listed_address(&self, peer: BrokerId) -> bool {
+        let Some(announced) = self.announced_address(peer) else { return true };
+        let known = self.dispatcher.known_addresses.lock();
+        let of_peer = known.configured.get(&peer).into_iter().chain(known.recorded.get(&peer));
+        of_peer.chain(&known.bootstrap_servers).any(|address| *address == announced)
     }
 
     /// Returns the id of another cluster whose node responded at a peer's address. Returns `None` if that has

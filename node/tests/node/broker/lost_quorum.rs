@@ -353,8 +353,9 @@ fn a_node_reports_that_its_data_directory_was_removed() {
     let [one, _two, _three] = cluster.start([1, 2, 3]);
     run_ok(&one, &["config", "set", "highwater.healing.delay.ms=18000"]);
     fs::remove_file(cluster.dir(3).join("meta.properties")).unwrap();
+    fs::rename(cluster.dir(2).join("__cluster_metadata-0"), cluster.root.path().join("removed")).unwrap();
     wait_for_output(&one, &["cluster", "nodes"], |output| {
-        output.contains("node 3: its data directory was removed")
+        [2, 3].iter().all(|id| output.contains(&format!("node {id}: its data directory was removed")))
     });
 }
 
@@ -476,6 +477,26 @@ fn an_abandoned_recovery_does_not_roll_back_the_quorum_that_has_returned() {
     wait_in_sync(&[&one, &two, &three]);
     wait_for_records(&three, "orders", "first\n");
     wait_for_records(&three, "later", "second\n");
+}
+
+#[test]
+fn a_node_joins_a_recovery_at_a_new_address_only_if_its_settings_name_that_address() {
+    let mut cluster = ThreeVoters::new();
+    let nodes = cluster.start([1, 2, 3]);
+    run_ok(&nodes[0], &["topic", "create", "orders", "--partitions", "1"]);
+    write(&nodes[0], "orders", "first");
+    nodes.into_iter().for_each(Broker::kill);
+    recover(&cluster.dir(1), &["--execute"]).unwrap();
+    let old_flags = cluster.serve(2);
+    let [new_address] = stable_addresses();
+    cluster.peers[0] = new_address;
+    let _one = cluster.start([1]);
+
+    let two = old_flags.spawn();
+    two.wait_for_log("node 1 belongs to a recovered quorum at an unknown address");
+    two.kill();
+    let [two, _three] = cluster.start([2, 3]);
+    wait_for_records(&two, "orders", "first\n");
 }
 
 #[test]
