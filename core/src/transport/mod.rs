@@ -239,7 +239,7 @@ pub trait PeerHandler: Send + Sync {
     /// Notifies the handler that a connection to `peer` was established, reset or refused.
     fn on_link_event(&self, peer: BrokerId, link: LinkEvent);
 
-    /// Notifies the handler that `peer` has opened a control connection and announced `from` as its listening
+    /// Notifies the handler that `peer` has opened a connection and announced `from` as its listening
     /// address. The default implementation ignores it.
     fn on_peer_address(&self, peer: BrokerId, from: &PeerAddress) {
         // Not every handler tracks addresses.

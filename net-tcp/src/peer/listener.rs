@@ -149,13 +149,11 @@ impl<D: Dial> TransportContext<D> {
     }
 
     /// Records the listener address that a peer advertised in its handshake, if any. Restarts the dialer tasks
-    /// if the peer has moved to an address at which this node was not dialing it. If the handshake opens a
-    /// connection of class `TrafficClass::Control`, also reports the address to the node's `PeerHandler`.
+    /// if the peer has moved to an address at which this node was not dialing it. First reports the address to
+    /// the node's `PeerHandler`, which therefore knows it before any frame arrives from there.
     fn update_peer_address(self: &Arc<Self>, hello: &Hello) {
         let Some(address) = &hello.address else { return };
-        if let Some(handler) = self.handler.upgrade()
-            && hello.class == TrafficClass::Control
-        {
+        if let Some(handler) = self.handler.upgrade() {
             handler.on_peer_address(hello.from.id, address);
         }
         let target = self.peer_table.lock().apply_advertised_address(&hello.from, address);
