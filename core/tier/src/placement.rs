@@ -1,7 +1,7 @@
 //! Detects a node that runs on a copy of its data directory, so that garbage collection can spare the objects that
 //! the original still needs.
 //!
-//! The [lease](crate::lease) reveals a copy only once both clusters have run. While the original is stopped, a copy
+//! The [lease] reveals a copy only once both clusters have run. While the original is stopped, a copy
 //! has the same metadata and tokens as a restarted node. Each node therefore records its [`Placement`] in the store,
 //! once per ownership generation.
 //!
