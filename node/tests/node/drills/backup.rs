@@ -60,6 +60,10 @@ pub(super) fn settle(drill: &mut Drill) -> DrillResult {
 pub(super) fn catch_up(drill: &mut Drill) -> DrillResult {
     // A backup that has this record also has all earlier changes of the metadata.
     steps::require_record(drill, "orders", 1, 0)?;
+    if drill.is_metadata_damaged {
+        // The recovery of damaged metadata may have undone the end of a pause.
+        resume_uploads(drill)?;
+    }
     let caught_up = drill.retry(drill.timeout, |drill| {
         let is_operator_needed = drill.store.needs_operator || drill.is_metadata_damaged;
         if is_operator_needed && drill.store.has_commands {

@@ -279,7 +279,16 @@ impl Drill {
     ) {
         assert!(nodes.iter().all(|node| !self.running.contains(node)));
         let before = self.copies();
+        let with_damaged = SegmentSnapshot::read(&self.shell, &self.nodes());
         inject(self);
+        // A replica that was once damaged takes new records, and the fault may destroy their only copy.
+        let after = SegmentSnapshot::read(&self.shell, &self.nodes());
+        let is_last_copy_destroyed = |key: &Key| {
+            before.holders(key).is_empty()
+                && !with_damaged.holders(key).is_empty()
+                && after.holders(key).is_empty()
+        };
+        self.ledger.accept_loss(is_last_copy_destroyed);
         let may_be_sole_isr = self.has_weak_min_isr && !was_healthy;
         let fault = DiskFault { nodes, before, after: self.copies(), may_be_sole_isr };
         // The store can restore a lost log tail, but cannot repair a flipped bit.

@@ -4,7 +4,7 @@
 
 use super::drill::{Drill, highwater, highwater_within};
 use super::failure::{DrillResult, Failure, Oracle};
-use super::ledger::Key;
+use super::ledger::{Key, Value};
 use super::views::{self, Partition, items, text};
 use super::{backup, claims, store};
 use std::collections::BTreeSet;
@@ -129,11 +129,21 @@ fn follow_exit_advice(drill: &mut Drill, node: i64, message: &str) -> bool {
             drill
                 .ledger
                 .accept_loss(|key| matches!(key, Key::Setting { .. } | Key::Acl { .. }) || *key == scratch);
+            allow_unlimited_retention(drill);
         } else if is_disk_at_fault && args.starts_with("log ") {
             is_followed |= drill.run(&highwater(&args)).is_ok();
         }
     }
     is_followed
+}
+
+/// Allows the unlimited retention that `recover-quorum` gives to the topics that it rebuilds.
+fn allow_unlimited_retention(drill: &mut Drill) {
+    let is_retention =
+        |key: &&Key| matches!(key, Key::Setting { topic: Some(_), name } if name.starts_with("retention."));
+    for key in Vec::from_iter(drill.ledger.keys().filter(is_retention).cloned()) {
+        drill.ledger.record_indeterminate(key, Value::Is("-1".to_owned()));
+    }
 }
 
 /// Follows the advice of a node whose log has a damaged tail and no other replica.
