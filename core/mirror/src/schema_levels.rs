@@ -109,7 +109,7 @@ pub enum LevelDifferenceCause {
 }
 
 impl LevelDifference {
-    /// Returns the finding that asks the operator to change or accept the level.
+    /// Returns the finding that requires the operator to change or accept the level.
     pub fn finding(&self) -> MirrorFinding {
         let Self { scope, topic, source_level, cause } = self;
         let (owner, argument) = if scope.is_empty() {

@@ -5,7 +5,7 @@
 //! has the same metadata and tokens as a restarted node. Each node therefore records its [`Placement`] in the store,
 //! once per ownership generation.
 //!
-//! A changed placement cannot tell a clone from a moved node. The cluster therefore keeps uploading, and only
+//! A changed placement cannot distinguish a clone from a moved node. The cluster therefore keeps uploading, and only
 //! withholds deletions while such a node is the active controller. The operator confirms a move with
 //! `highwater backup reclaim`, which starts a new generation.
 

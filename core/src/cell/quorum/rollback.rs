@@ -1,4 +1,4 @@
-//! Tells the quorum which voters were rolled back. A vote reply carries the [`DirectoryAge`] of its sender as the
+//! Reports rolled-back voters to the quorum. A vote reply carries the [`DirectoryAge`] of its sender as the
 //! payload of its frame, which older releases ignore.
 
 use super::{MetadataLog, QuorumCell};
