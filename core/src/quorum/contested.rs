@@ -16,7 +16,7 @@
 use super::Quorum;
 use super::exchange::{QuorumEffect, QuorumEvent};
 use super::message::{FetchOutcome, FetchReply, QuorumMessage};
-use super::superseding::has_recovery_between;
+use super::superseding::{are_of_one_quorum, has_recovery_between};
 use super::voters::ReplicaKey;
 use crate::guard;
 use crate::ids::{BrokerId, LeaderEpoch, Offset};
@@ -86,11 +86,6 @@ impl OtherQuorum {
     }
 }
 
-/// Whether no recovery lies between two epochs.
-fn are_of_one_quorum(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
-    !has_recovery_between(epoch.min(other), epoch.max(other))
-}
-
 impl Quorum {
     /// Records that an earlier process has refused the recovered quorum of `epoch`.
     pub const fn restore_refused_recovery(&mut self, epoch: LeaderEpoch) {
@@ -133,7 +128,7 @@ impl Quorum {
         if !has_recovery_between(self.epoch(), epoch) {
             return false;
         }
-        let is_refused = self.refused_recovery.is_some_and(|refused| are_of_one_quorum(refused, epoch));
+        let is_refused = self.has_refused_recovery(epoch);
         // Wiped or rolled-back controllers work, too, but a recovery from a node that has refused them repairs them.
         let is_contested = self.may_have_working_quorum(now) && !self.forked_replicas.contains(&from);
         // A replica with an empty log has nothing to lose.
@@ -164,7 +159,7 @@ impl Quorum {
         } else if !self.may_have_working_quorum(now) {
             self.deferred_recovery = None;
             self.learn_leader(now, announced.epoch, None, out);
-            // The peer names the new leader in its reply. It need not be one of the old voters, which a probe would ask.
+            // The peer names the new leader in its reply. A probe would miss a peer that is not one of the old voters.
             let request = self.build_fetch_request();
             self.send_fetch(announced.peer, request, out);
         }
@@ -186,6 +181,10 @@ impl Quorum {
         self.has_known_leader && self.staleness(now.mono) < failover_time_max
     }
 
+    fn has_refused_recovery(&self, epoch: LeaderEpoch) -> bool {
+        self.refused_recovery.is_some_and(|refused| are_of_one_quorum(refused, epoch))
+    }
+
     fn leads_majority(&self, now: Now) -> bool {
         self.is_active() && self.staleness(now.mono) < self.config.fetch_timeout
     }
@@ -193,7 +192,7 @@ impl Quorum {
     fn refuse_recovery(&mut self, now: Now, announced: AnnouncedRecovery, out: &mut Outbox<QuorumEffect>) {
         let AnnouncedRecovery { peer, epoch, .. } = announced;
         self.deferred_recovery = None;
-        if !self.refused_recovery.is_some_and(|refused| are_of_one_quorum(refused, epoch)) {
+        if !self.has_refused_recovery(epoch) {
             self.refused_recovery = Some(epoch);
             out.push(QuorumEffect::Log(QuorumEvent::RecoveryRefused(epoch)));
         }

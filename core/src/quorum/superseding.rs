@@ -65,7 +65,7 @@ pub fn recovery_epoch(known_epoch: LeaderEpoch, survivor: BrokerId) -> Option<Le
 pub(super) fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
     let generation = epoch.0 / GENERATION_EPOCHS;
     let is_same_generation = generation > 0 && generation == other.0 / GENERATION_EPOCHS;
-    is_same_generation && has_recovery_between(epoch.min(other), epoch.max(other))
+    is_same_generation && !are_of_one_quorum(epoch, other)
 }
 
 /// Returns whether the gap between two epochs is so large that an operator's recovery of a lost quorum must
@@ -73,6 +73,11 @@ pub(super) fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
 /// recovered node never saw.
 pub(super) fn has_recovery_between(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
     i64::from(newer.0) - i64::from(older.0) >= i64::from(RECOVERY_EPOCH_LEAP / 2)
+}
+
+/// Whether no recovery separates two epochs, in either order.
+pub(super) fn are_of_one_quorum(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
+    !has_recovery_between(epoch.min(other), epoch.max(other))
 }
 
 impl Quorum {

@@ -48,17 +48,21 @@ pub(super) fn read_committed_point(paths: &QuorumPaths) -> Option<HistoryPoint> 
 
 /// Returns the stored evidence of another history, or `None` if the file is missing or damaged.
 pub(super) fn read_observed_fork(paths: &QuorumPaths) -> Option<ObservedFork> {
-    read_checksummed(&*paths.disk.open(&paths.log_dir.join(OBSERVED_FORK_FILE), OpenMode::Read).ok()?)
+    read_fork_evidence(paths, OBSERVED_FORK_FILE)
 }
 
 /// Returns the point at which the node last refused a controller, or `None` if the file is missing or damaged.
 pub(super) fn read_refused_point(paths: &QuorumPaths) -> Option<HistoryPoint> {
-    read_checksummed(&*paths.disk.open(&paths.log_dir.join(REFUSED_POINT_FILE), OpenMode::Read).ok()?)
+    read_fork_evidence(paths, REFUSED_POINT_FILE)
 }
 
 /// Returns an epoch of the recovered quorum that the node has refused, or `None` if the file is missing or damaged.
 pub(super) fn read_refused_recovery(paths: &QuorumPaths) -> Option<LeaderEpoch> {
-    read_checksummed(&*paths.disk.open(&paths.log_dir.join(REFUSED_RECOVERY_FILE), OpenMode::Read).ok()?)
+    read_fork_evidence(paths, REFUSED_RECOVERY_FILE)
+}
+
+fn read_fork_evidence<T: DeserializeOwned>(paths: &QuorumPaths, file_name: &str) -> Option<T> {
+    read_checksummed(&*paths.disk.open(&paths.log_dir.join(file_name), OpenMode::Read).ok()?)
 }
 
 fn read_checksummed<T: DeserializeOwned>(file: &dyn DiskFile) -> Option<T> {

@@ -119,6 +119,12 @@ pub(crate) struct KnownAddresses {
     pub(crate) bootstrap_servers: Vec<PeerAddress>,
 }
 
+impl KnownAddresses {
+    fn of_peer(&self, peer: BrokerId) -> impl Iterator<Item = &PeerAddress> {
+        self.configured.get(&peer).into_iter().chain(self.recorded.get(&peer))
+    }
+}
+
 /// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
 /// so that nothing from the first connection is missed.
 struct PeerDispatcher {
@@ -323,8 +329,7 @@ impl Peers {
     pub(crate) fn has_listed_address(&self, peer: BrokerId) -> bool {
         let Some(announced) = self.announced_address(peer) else { return true };
         let known = self.dispatcher.known_addresses.lock();
-        let of_peer = known.configured.get(&peer).into_iter().chain(known.recorded.get(&peer));
-        of_peer.chain(&known.bootstrap_servers).any(|address| *address == announced)
+        known.of_peer(peer).chain(&known.bootstrap_servers).any(|address| *address == announced)
     }
 
     /// Returns the id of another cluster whose node responded at a peer's address. Returns `None` if that has
@@ -400,8 +405,7 @@ impl PeerHandler for PeerDispatcher {
     }
 
     fn known_addresses(&self, peer: BrokerId) -> Vec<PeerAddress> {
-        let known = self.known_addresses.lock();
-        known.configured.get(&peer).into_iter().chain(known.recorded.get(&peer)).cloned().collect()
+        self.known_addresses.lock().of_peer(peer).cloned().collect()
     }
 
     fn time_to_report(&self) -> Option<Timestamp> {
