@@ -1,7 +1,7 @@
 //! Monitors the wall clock for the maintenance worker, and logs when the clock jumps
 //! ([`highwater_core::ageing`]).
 
-use super::worker::MaintenanceContext;
+use super::worker::{MaintenanceContext, checkpoint_interval};
 use crate::partition::Partition;
 use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJump};
 use highwater_core::time::{Instant, Timestamp};
@@ -16,37 +16,16 @@ const TRUSTED_DOWNTIME_MAX: Duration = Duration::from_secs(600);
 /// The maintenance worker's state for detecting and logging jumps of the wall clock.
 #[derive(Debug, Default)]
 pub(super) struct ClockJumpMonitor {
-    has_checked_downtime: bool,
     /// Whether the warning that the current clock jump delays retention has been logged.
     is_delay_logged: bool,
 }
 
 impl ClockJumpMonitor {
-    /// Checks the wall clock for a jump, and logs when a jump is detected, reverted or accepted. The first call
-    /// also checks for a jump across the restart, using the timestamp that the previous process stored last.
-    /// `store_interval` is the period at which a running node stores that timestamp.
-    pub(super) fn poll(&mut self, context: &MaintenanceContext, store_interval: Duration) {
+    /// Checks the wall clock for a jump, and logs when a jump is detected, reverted or accepted.
+    pub(super) fn poll(&mut self, context: &MaintenanceContext) {
         let clock = &context.shell.clock;
         let wait = context.view.broker_config().maintenance.clock_jump_wait;
         let wait_s = wait.as_secs();
-        if !std::mem::replace(&mut self.has_checked_downtime, true) {
-            let last = context.checkpoints.last_run_time();
-            if let Some(jump) =
-                last.and_then(|last| clock.restore(last, store_interval + TRUSTED_DOWNTIME_MAX))
-            {
-                let ahead_s = seconds(jump);
-                if jump.ahead_ms < 0 {
-                    tracing::warn!(ahead_s, "the wall clock shows an earlier time than before the restart");
-                } else {
-                    tracing::info!(
-                        ahead_s,
-                        wait_s,
-                        "the node was stopped for a long time, or its clock has jumped: that time counts for retention only after a wait"
-                    );
-                }
-            }
-            store_time(context);
-        }
         if clock.mono().since(Instant::ZERO) >= wait {
             // The other nodes may never return, and the disk would fill up.
             clock.peer_clocks().stop_waiting();
@@ -108,6 +87,29 @@ impl ClockJumpMonitor {
             );
         }
     }
+}
+
+/// Checks for a jump of the wall clock across the restart, using the timestamp that the previous process stored last.
+///
+/// The node must call this before it opens any partition, because coordinators and uploads expire data independently of
+/// the maintenance worker.
+pub(crate) fn check_downtime(context: &MaintenanceContext) {
+    let config = context.view.broker_config();
+    let gap_max = checkpoint_interval(&config) + TRUSTED_DOWNTIME_MAX;
+    let last_run_time = context.checkpoints.last_run_time();
+    if let Some(jump) = last_run_time.and_then(|time| context.shell.clock.restore(time, gap_max)) {
+        let ahead_s = seconds(jump);
+        if jump.ahead_ms < 0 {
+            tracing::warn!(ahead_s, "the wall clock shows an earlier time than before the restart");
+        } else {
+            tracing::info!(
+                ahead_s,
+                wait_s = config.maintenance.clock_jump_wait.as_secs(),
+                "the node was stopped for a long time, or its clock has jumped: that time counts for retention only after a wait"
+            );
+        }
+    }
+    store_time(context);
 }
 
 /// Stores the current time in the node's key-value store, so that the node's next start can detect a clock

@@ -1,7 +1,7 @@
 //! Background maintenance of logs: retention, compaction, checkpoints, scrubbing, and monitoring of the disk.
 
 pub(crate) mod cleaning;
-mod clock_jumps;
+pub(crate) mod clock_jumps;
 pub(crate) mod disk_monitor;
 pub(crate) mod journal;
 mod recovery_points;

@@ -14,6 +14,7 @@ use crate::registration::{BrokerMembership, session_limits};
 use crate::runtime::background::BackgroundWorker;
 use crate::storage::log::{DataDir, DeletedLog, Log};
 use crate::view::NodeView;
+use highwater_core::config::BrokerConfig;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::collections::VecDeque;
@@ -96,6 +97,11 @@ impl BackgroundWorker for MaintenanceWorker {
     }
 }
 
+/// Returns the interval at which the worker stores recovery points, checkpoints and the current time.
+pub(super) fn checkpoint_interval(config: &BrokerConfig) -> Duration {
+    positive_duration(i64::from(config.log_flush_checkpoint_interval_ms)).min(CHECKPOINT_INTERVAL_MAX)
+}
+
 /// Deletes the expired copies of truncated records, of both current and former replicas.
 fn delete_expired_tail_copies(context: &MaintenanceContext, partitions: &[Arc<Partition>]) {
     let now = context.shell.clock.ageing_time();
@@ -117,9 +123,8 @@ impl MaintenanceState {
     fn run_due_tasks(&mut self, context: &MaintenanceContext) -> Duration {
         let config = context.view.broker_config();
         let now = context.shell.clock.mono();
-        let checkpoint_interval = positive_duration(i64::from(config.log_flush_checkpoint_interval_ms));
-        let checkpoint_interval = checkpoint_interval.min(CHECKPOINT_INTERVAL_MAX);
-        self.clock_jumps.poll(context, checkpoint_interval);
+        let checkpoint_interval = checkpoint_interval(&config);
+        self.clock_jumps.poll(context);
         let initial = positive_duration(config.log_initial_task_delay_ms);
         let retention_interval = positive_duration(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {

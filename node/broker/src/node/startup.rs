@@ -6,6 +6,7 @@
 use super::{ExternalConnectors, Node, NodeSetup, Platform, StartError};
 use crate::forward::Forwarder;
 use crate::forward::creation::AutoTopicCreator;
+use crate::maintenance::clock_jumps::check_downtime;
 use crate::maintenance::disk_monitor::DiskMonitor;
 use crate::maintenance::journal::JournalCheckpointWorker;
 use crate::maintenance::scrubbing::Scrubber;
@@ -88,6 +89,7 @@ impl Node {
         let resources = StartupResources::open(config, platform, runtime.clock, runtime.workers)?;
         let has_no_known_voter = resources.has_no_known_controller;
         let node = Self::build(resources, disk, disk_meter, runtime.workers, connectors);
+        check_downtime(&node.maintenance_context());
         node.replication.configure(&node.broker_config());
         node.replication.track_healing_moves(&node.image());
         node.membership.register_as_isr_channel();
@@ -342,15 +344,19 @@ impl Node {
         self.store_tasks.add([tokio::spawn(uploads.run(seed, self.store_tasks.clone()))]);
     }
 
-    fn start_workers(&self, control: &tokio::runtime::Handle) {
-        let shell = &self.shell;
-        let maintenance_worker = Arc::new(MaintenanceWorker::new(MaintenanceContext {
-            shell: shell.clone(),
+    fn maintenance_context(&self) -> MaintenanceContext {
+        MaintenanceContext {
+            shell: self.shell.clone(),
             view: self.view.clone(),
             membership: self.membership.clone(),
             data_dir: self.data_dir.clone(),
             checkpoints: self.checkpoints.clone(),
-        }));
+        }
+    }
+
+    fn start_workers(&self, control: &tokio::runtime::Handle) {
+        let shell = &self.shell;
+        let maintenance_worker = Arc::new(MaintenanceWorker::new(self.maintenance_context()));
         let cold_reads = self.replication().cold_reads();
         let scrubber = Arc::new(Scrubber::new(shell.clone(), self.view.clone()));
         let writeback = self.data_dir.context().writeback.clone();
