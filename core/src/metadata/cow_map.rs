@@ -138,6 +138,19 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         rest.iter().flat_map(|chunk| chunk.iter().map(|(k, v)| (k, v))).skip(skip)
     }
 
+    /// Iterates over the entries that `other` lacks, or has with another value. Skips the chunks that both maps share.
+    pub(crate) fn entries_not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a (K, V)>
+    where
+        V: PartialEq,
+    {
+        let chunks = if Arc::ptr_eq(&self.chunks, &other.chunks) { &[] } else { &self.chunks[..] };
+        let is_shared = |chunk: &SharedChunk<K, V>| {
+            other.chunks.get(other.chunk_index(&chunk[0].0)).is_some_and(|it| Arc::ptr_eq(it, chunk))
+        };
+        let entries = chunks.iter().filter(move |chunk| !is_shared(chunk)).flat_map(|chunk| chunk.iter());
+        entries.filter(|(key, value)| other.get(key) != Some(value))
+    }
+
     /// Returns the index of the only chunk that can contain `key`: the first chunk whose last key is not less
     /// than `key`. Returns the chunk count if there is no such chunk.
     fn chunk_index<Q: Ord + ?Sized>(&self, key: &Q) -> usize
@@ -177,6 +190,16 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
+    #[test]
+    fn a_comparison_skips_shared_chunks() {
+        // NaN differs from itself, so the result has every entry that was compared.
+        let before = CowMap::from_iter((0..10_000).map(|key| (key, f64::NAN)));
+        let mut after = before.clone();
+        assert_eq!(after.entries_not_in(&before).count(), 0);
+        after.insert(5_000, 1.0);
+        assert!((1..=CHUNK_ENTRIES_MAX).contains(&after.entries_not_in(&before).count()));
+    }
+
     #[derive(Clone, Debug)]
     enum MapOperation {
         Insert(u16, u8),
@@ -214,6 +237,12 @@ mod tests {
                 prop_assert_eq!(map.len(), model.len());
             }
             clones.push((map, model));
+            for pair in clones.windows(2) {
+                for ((map, model), (other, other_model)) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
+                    let expected = model.iter().filter(|(k, v)| other_model.get(k) != Some(v));
+                    prop_assert!(map.entries_not_in(other).map(|(k, v)| (k, v)).eq(expected));
+                }
+            }
             for (map, model) in clones {
                 prop_assert!(map.iter().eq(model.iter()));
                 for from in (0..620).step_by(31) {

@@ -149,6 +149,14 @@ impl MetadataImage {
         self.pointers.iter().map(|(partition, pointer)| (*partition, pointer))
     }
 
+    /// Iterates over the partitions whose manifest pointers were added, changed or removed since `before`. If this
+    /// image descends from `before`, the comparison skips the pointers that both still share in memory.
+    pub fn pointer_changes_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = TopicPartition> {
+        let removed = before.pointers.entries_not_in(&self.pointers);
+        let removed = removed.filter(|(partition, _)| !self.pointers.contains_key(partition));
+        self.pointers.entries_not_in(&before.pointers).chain(removed).map(|(partition, _)| *partition)
+    }
+
     /// Returns the random number that identifies this cluster to its object store, and distinguishes clusters
     /// to which operators gave the same cluster id. The controller generates it when it first has an object
     /// store; `None` until then.

@@ -4,7 +4,6 @@
 //! entire cluster. A backup includes user credentials and all dynamic configuration, except the credentials for
 //! the object store and for mirror sources.
 
-use crate::history::partitions_of;
 use crate::restore::{LEADER_EPOCH_LEAP, revoked_credentials};
 use crate::sealed::{self, EnvelopeTag, FormatError};
 use crate::store::{Store, StoreError, list_parsed};
@@ -16,9 +15,11 @@ use highwater_core::metadata::{
     ConfigResource, FORMAT_FEATURE, FORMAT_NEWEST, MetadataImage, Mirror, MirrorRecord, Record,
 };
 use highwater_core::security::{Acl, Permission, Secret};
+use highwater_core::tier::ManifestPointer;
 use highwater_core::time::{Instant, Now, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The name prefix of metadata backups in the object store.
@@ -27,7 +28,8 @@ pub const BACKUPS_PREFIX: &str = "metadata/";
 /// The maximum tolerated difference between the clocks of two nodes, in milliseconds.
 const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
-/// How many backups per backup interval may ignore that interval because [topics have changed](has_changed_topics).
+/// How many backups per backup interval may ignore that interval because
+/// [topics have changed](UnsavedChanges::has_changed_topics).
 const TOPIC_CHANGE_BACKUPS_MAX: usize = 5;
 
 const TAG: EnvelopeTag = *b"HWmd";
@@ -255,17 +257,6 @@ pub fn has_new_restored_or_internal_topic(saved: &MetadataImage, current: &Metad
     })
 }
 
-/// Whether a topic with uploaded records has been created or deleted since the `saved` metadata. A restore after a crash
-/// can neither bring back a topic that no backup names, nor omit one whose deletion no backup records.
-pub fn has_changed_topics(saved: &MetadataImage, current: &MetadataImage) -> bool {
-    let has_extra_topic = |image: &MetadataImage, other: &MetadataImage| {
-        image.pointers().any(|(partition, pointer)| {
-            pointer.has_records() && other.topic_by_id(partition.topic_id).is_none()
-        })
-    };
-    has_extra_topic(current, saved) || has_extra_topic(saved, current)
-}
-
 /// Whether a principal may have lost access since the `saved` metadata. The next backup then ignores the backup
 /// interval, because a restore after a crash includes later uploads, and would protect them with the earlier rules.
 pub fn has_restricted_access(saved: &MetadataImage, current: &MetadataImage) -> bool {
@@ -278,15 +269,53 @@ pub fn has_restricted_access(saved: &MetadataImage, current: &MetadataImage) -> 
         || !revoked_credentials(saved, current).is_empty()
 }
 
-/// Whether a trim or retention has raised the start of a user topic's uploaded log since the `saved` metadata. Only a
-/// backup tells a restore to a point in time that those records were already deleted.
-pub fn has_deleted_records(saved: &MetadataImage, current: &MetadataImage) -> bool {
-    let start =
-        |image: &MetadataImage, partition| image.pointer(partition).map_or(Offset::ZERO, |it| it.start);
-    let topics = current.topics().filter(|topic| !topic.is_internal());
-    topics
-        .flat_map(|topic| partitions_of(topic))
-        .any(|partition| start(current, partition) > start(saved, partition))
+/// Tracks the changes of manifest pointers since the last backup that justify an early one. The controller updates it
+/// every second, so each update examines only the pointers that have changed since the previous one.
+#[derive(Debug, Default)]
+pub struct UnsavedChanges {
+    saved: Arc<MetadataImage>,
+    /// The metadata of the last update.
+    examined: Arc<MetadataImage>,
+    has_changed_topics: bool,
+    has_deleted_records: bool,
+}
+
+impl UnsavedChanges {
+    /// Starts to track the changes after a backup of the `saved` metadata.
+    pub fn since(saved: Arc<MetadataImage>) -> Self {
+        Self { examined: saved.clone(), saved, has_changed_topics: false, has_deleted_records: false }
+    }
+
+    /// Returns the metadata of the last backup.
+    pub fn saved(&self) -> &MetadataImage {
+        &self.saved
+    }
+
+    /// Adds the changes up to the `current` metadata.
+    pub fn update(&mut self, current: &Arc<MetadataImage>) {
+        for partition in current.pointer_changes_since(&self.examined) {
+            let [old, new] = [&self.saved, current]
+                .map(|image| image.pointer(partition).unwrap_or(&ManifestPointer::NONE));
+            let topic = current.topic_by_id(partition.topic_id);
+            let is_created = new.has_records() && self.saved.topic_by_id(partition.topic_id).is_none();
+            let is_deleted = old.has_records() && topic.is_none();
+            self.has_changed_topics |= is_created || is_deleted;
+            self.has_deleted_records |= new.start > old.start && topic.is_some_and(|it| !it.is_internal());
+        }
+        self.examined = current.clone();
+    }
+
+    /// Whether a topic with uploaded records has been created or deleted. A restore after a crash can neither bring back
+    /// a topic that no backup names, nor omit one whose deletion no backup records.
+    pub const fn has_changed_topics(&self) -> bool {
+        self.has_changed_topics
+    }
+
+    /// Whether a trim or retention has raised the start of a user topic's uploaded log. Only a backup tells a restore to
+    /// a point in time that those records were already deleted.
+    pub const fn has_deleted_records(&self) -> bool {
+        self.has_deleted_records
+    }
 }
 
 /// Decides when the active controller writes a metadata backup. A new controller starts with an empty schedule,
@@ -329,8 +358,8 @@ impl BackupSchedule {
             && !is_restore_pending(image, generation)
     }
 
-    /// Whether a [deletion of records](has_deleted_records) may be backed up at once. That is allowed once per
-    /// `interval`, because applications such as Kafka Streams delete records constantly.
+    /// Whether a [deletion of records](UnsavedChanges::has_deleted_records) may be backed up at once. That is allowed
+    /// once per `interval`, because applications such as Kafka Streams delete records constantly.
     pub fn may_save_deletion(&self, now: Instant, interval: Duration) -> bool {
         self.deletion_saved_at.is_none_or(|saved_at| now.since(saved_at) >= interval)
     }
@@ -340,8 +369,8 @@ impl BackupSchedule {
         self.deletion_saved_at = Some(started_at);
     }
 
-    /// Whether a [change of topics](has_changed_topics) may be backed up at once. That is allowed only a few times per
-    /// `interval`, because some applications create and delete topics constantly.
+    /// Whether a [change of topics](UnsavedChanges::has_changed_topics) may be backed up at once. That is allowed only a
+    /// few times per `interval`, because some applications create and delete topics constantly.
     pub fn may_save_topic_change(&self, now: Instant, interval: Duration) -> bool {
         self.topic_changes_saved_at[0].is_none_or(|saved_at| now.since(saved_at) >= interval)
     }

@@ -8,8 +8,9 @@ use highwater_core::metadata::{
 use highwater_core::random::SplitMix64;
 use highwater_core::security::{Acl, Operation, PatternType, Permission, ResourceType, SecurityRecord};
 use highwater_core::time::{Instant, Now, Timestamp};
-use highwater_tier::backup::{self, BackupError, BackupName, BackupSchedule};
+use highwater_tier::backup::{self, BackupError, BackupName, BackupSchedule, UnsavedChanges};
 use highwater_tier::sealed;
+use std::sync::Arc;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -171,19 +172,32 @@ fn a_removed_grant_and_a_new_denial_restrict_access() {
 }
 
 #[test]
-fn topics_with_uploads_are_backed_up_at_once_a_few_times_per_interval() {
+fn unsaved_changes_last_until_the_next_backup() {
     let mut cluster = ModelCluster::owning_new_store();
-    let empty = cluster.image.clone();
+    let image = |cluster: &ModelCluster| Arc::new(cluster.image.clone());
+    let mut changes = UnsavedChanges::since(image(&cluster));
     cluster.create_topic(1);
-    assert!(!backup::has_changed_topics(&empty, &cluster.image));
+    changes.update(&image(&cluster));
+    assert!(!changes.has_changed_topics());
     cluster.upload(1, false);
-    assert!(backup::has_changed_topics(&empty, &cluster.image));
-    let saved = cluster.image.clone();
-    cluster.upload(1, false);
-    assert!(!backup::has_changed_topics(&saved, &cluster.image));
-    cluster.delete_topic(1);
-    assert!(backup::has_changed_topics(&saved, &cluster.image));
+    changes.update(&image(&cluster));
+    changes.update(&image(&cluster));
+    assert!(changes.has_changed_topics());
 
+    changes = UnsavedChanges::since(image(&cluster));
+    cluster.upload(1, false);
+    changes.update(&image(&cluster));
+    assert!(!changes.has_changed_topics() && !changes.has_deleted_records());
+    cluster.upload(1, true);
+    changes.update(&image(&cluster));
+    assert!(!changes.has_changed_topics() && changes.has_deleted_records());
+    cluster.delete_topic(1);
+    changes.update(&image(&cluster));
+    assert!(changes.has_changed_topics());
+}
+
+#[test]
+fn topics_with_uploads_are_backed_up_at_once_a_few_times_per_interval() {
     let mut schedule = BackupSchedule::default();
     let mut saved_seconds = Vec::new();
     for second in 0..62 {

@@ -4,7 +4,7 @@
 use super::store_maintenance::StoreMaintenance;
 use highwater_core::metadata::{MetadataImage, Plan};
 use highwater_core::time::{Instant, Timestamp};
-use highwater_tier::backup::{self, BackupError, BackupName, BackupSchedule};
+use highwater_tier::backup::{self, BackupError, BackupName, BackupSchedule, UnsavedChanges};
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use highwater_tier::{garbage, ownership};
 use std::sync::Arc;
@@ -31,8 +31,7 @@ pub struct BackupStatus {
 #[derive(Debug, Default)]
 pub(super) struct BackupWriterState {
     schedule: BackupSchedule,
-    /// The metadata in the last backup.
-    saved: Arc<MetadataImage>,
+    unsaved: UnsavedChanges,
     /// The time at which the controller wrote the last backup, or last tried to verify it by reading it back.
     checked_at: Instant,
 }
@@ -108,19 +107,20 @@ impl BackupWriter<'_> {
             }
         }
         bucket.backups.lock().stale_since.get_or_insert(now.mono);
+        self.state.unsaved.update(&image);
         let is_scheduled = !is_urgent && self.state.schedule.last().is_some();
         let saves_topic_change = is_scheduled
             && self.state.schedule.may_save_topic_change(now.mono, config.tiering.backup_interval)
-            && backup::has_changed_topics(&self.state.saved, &image);
+            && self.state.unsaved.has_changed_topics();
         let saves_deletion = is_scheduled
             && self.state.schedule.may_save_deletion(now.mono, config.tiering.backup_interval)
-            && backup::has_deleted_records(&self.state.saved, &image);
+            && self.state.unsaved.has_deleted_records();
         let skips_interval = is_urgent
             || saves_topic_change
             || saves_deletion
-            || backup::has_added_partitions(&self.state.saved, &image)
-            || backup::has_restricted_access(&self.state.saved, &image)
-            || backup::has_new_restored_or_internal_topic(&self.state.saved, &image);
+            || backup::has_added_partitions(self.state.unsaved.saved(), &image)
+            || backup::has_restricted_access(self.state.unsaved.saved(), &image)
+            || backup::has_new_restored_or_internal_topic(self.state.unsaved.saved(), &image);
         let interval = if skips_interval { Duration::ZERO } else { config.tiering.backup_interval };
         if !self.state.schedule.is_due(now, interval, generation, &image) {
             return false;
@@ -135,7 +135,7 @@ impl BackupWriter<'_> {
             if saves_deletion {
                 self.state.schedule.record_deletion_saved(now.mono);
             }
-            self.state.saved = image;
+            self.state.unsaved = UnsavedChanges::since(image);
             self.state.checked_at = now.mono;
             *bucket.backups.lock() = BackupStatus { written_at: Some(name.time), stale_since: None };
             return true;
