@@ -195,12 +195,15 @@ pub struct TopicBackupStatus {
     pub uploaded_ends: Vec<Option<(Offset, Timestamp)>>,
 }
 
+/// The cluster id that an [`OwnershipReport`] has for a marker that cannot be decoded.
+pub const UNKNOWN_OWNER: &str = "unknown";
+
 /// The controller's report on which cluster owns a store, for `highwater backup reclaim`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnershipReport {
     /// The generation of the newest ownership marker (the object that names the store's owner) and the id of
-    /// the cluster that wrote it. The id is `unknown` if the marker cannot be decoded. `None` if the store has
-    /// no marker.
+    /// the cluster that wrote it. The id is [`UNKNOWN_OWNER`] if the marker cannot be decoded. `None` if the
+    /// store has no marker.
     pub marker: Option<(u32, String)>,
     /// Whether this cluster is the undisputed owner of the object store: no other cluster holds the write lease
     /// or has contested the ownership, and no restore is pending.

@@ -27,6 +27,9 @@ pub const MARKERS_PREFIX: &str = "claims/";
 
 const TAG: EnvelopeTag = *b"HWcl";
 
+const REPLACE_MARKER_HINT: &str = "Put the object back from a copy of the store, or run `highwater backup reclaim` on \
+    the cluster that owns the store. If that cluster is lost, delete the object, and run `highwater restore`";
+
 /// The identity of a cluster as the owner of a store. It lasts from the cluster's bootstrap until the loss of
 /// its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,7 +137,11 @@ impl fmt::Display for OwnershipError {
         match self {
             Self::Store(error) => error.fmt(f),
             Self::Unreadable { generation, reason } => {
-                write!(f, "the ownership marker {} cannot be read: {reason}", marker_name(*generation))
+                let advice = match reason {
+                    FormatError::NewerVersion(_) => "Use that release",
+                    FormatError::Checksum | FormatError::Malformed(_) => REPLACE_MARKER_HINT,
+                };
+                write!(f, "the ownership marker {} cannot be read: {reason}. {advice}", marker_name(*generation))
             }
             Self::WrongStore => f.write_str(
                 "this cluster has uploaded records, but the store has neither its ownership marker nor its backups. Check \

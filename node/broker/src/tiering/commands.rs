@@ -8,7 +8,7 @@ use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, MissingObject, OwnershipReport,
-    TopicBackupStatus,
+    TopicBackupStatus, UNKNOWN_OWNER,
 };
 use highwater_tier::history::{self, RestoreReceipt, is_own_history};
 use highwater_tier::ownership::{self, OwnershipError, OwnershipStatus, StoreOwner};
@@ -255,7 +255,7 @@ async fn ownership_report(
     Ok(OwnershipReport {
         marker: Some((
             *generation,
-            owner.as_ref().map_or("unknown".to_owned(), |owner| owner.cluster_id.clone()),
+            owner.as_ref().map_or(UNKNOWN_OWNER.to_owned(), |owner| owner.cluster_id.clone()),
         )),
         is_owned: is_own && !is_contested && !backup::is_restore_pending(image, *generation),
         foreign_lease_holder: newest

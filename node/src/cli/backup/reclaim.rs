@@ -10,7 +10,8 @@ use highwater_command_support::waiting::format_name_list;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_tier::control::{BackupControlReply, BackupControlRequest, OwnershipReport};
+use highwater_tier::control::{BackupControlReply, BackupControlRequest, OwnershipReport, UNKNOWN_OWNER};
+use highwater_tier::ownership::marker_name;
 use highwater_tier::placement::DELETIONS_WITHHELD_MESSAGE;
 use std::time::{Duration, Instant};
 
@@ -195,6 +196,9 @@ fn describe(found: &OwnershipReport, was_reclaimed: bool) -> String {
         (Some((_, id)), Some(node)) => {
             format!("Node {node} of another running cluster, with the id {id}, holds the lease on the store.")
         }
+        (Some((generation, id)), None) if id == UNKNOWN_OWNER => {
+            format!("The store's ownership marker {} cannot be read.", marker_name(*generation))
+        }
         (Some((_, id)), None) => {
             format!(
                 "A second cluster has used the store, or these disks have gone back in time. Its newest ownership marker has the id {id}."
@@ -205,7 +209,7 @@ fn describe(found: &OwnershipReport, was_reclaimed: bool) -> String {
         return format!("{owner}\n{loss}\nNothing is changed.");
     }
     format!(
-        "{owner}\nWith --execute this cluster takes it, and deletes what only the other one has written once \
+        "{owner}\nWith --execute this cluster takes the store, and deletes what only another one has written once \
          highwater.tiering.delete.delay.ms has passed. Nothing is changed."
     )
 }

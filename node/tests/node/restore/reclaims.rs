@@ -83,3 +83,20 @@ fn a_time_before_a_takeover_includes_the_uploads_after_the_reclaim() {
         assert_eq!(fixture.run_ok(&bootstrap, &format!("consume {name}")), numbers(0..10).repeat(2));
     }
 }
+
+#[test]
+fn a_damaged_marker_is_reported_with_the_command_that_replaces_it() {
+    let fixture = Fixture::new();
+    let broker = fixture.broker("data").start();
+    fixture.run_all(&address(&broker), super::omissions::SAVE_TEN_ORDERS);
+    broker.kill();
+    super::corrupt(fixture.dir.path().join("store/claims/0000"));
+
+    let broker = fixture.broker("data").start();
+    let bootstrap = address(&broker);
+    let (code, _, stderr) = fixture.run(&bootstrap, "backup now --timeout 60s");
+    assert!(code == 1 && stderr.contains("backup reclaim") && !stderr.contains("--timeout"), "{stderr}");
+    fixture.assert_fails(&bootstrap, "backup status", "run `highwater backup reclaim`");
+    assert!(fixture.run_ok(&bootstrap, "backup reclaim").contains("claims/0000 cannot be read"));
+    fixture.run_all(&bootstrap, &["backup reclaim --execute --force", "backup now"]);
+}

@@ -67,7 +67,8 @@ struct BucketState {
     /// Which cluster owns the object store. `None` until the ownership marker, the object that names the owner,
     /// has been read.
     ownership: Option<OwnershipStatus>,
-    /// Why the active controller cannot acquire a store that has no ownership marker. Failed requests do not count.
+    /// Why the active controller cannot acquire a store that has no readable ownership marker. Failed requests do not
+    /// count.
     acquisition_error: Option<OwnershipError>,
     /// The operator message for an ownership or configuration problem that prevents uploads or backups although
     /// no request fails. The problem may be on another node, such as a broker that has no object store.
@@ -286,15 +287,18 @@ impl Bucket {
         self.changed.send_replace(());
     }
 
-    /// Whether the store has no owner, and this cluster can never acquire it as it is. A store that may only be
-    /// unmounted or partly copied does not count.
+    /// Whether the store has no known owner, and this cluster can never acquire it as it is. A store that may only
+    /// be unmounted or partly copied does not count.
     pub(in crate::tiering) fn is_acquisition_refused(&self) -> bool {
         let state = self.state.lock();
-        state.ownership == Some(OwnershipStatus::Unowned)
-            && matches!(
-                state.acquisition_error,
-                Some(OwnershipError::ForeignBackup(_) | OwnershipError::ConditionIgnored)
-            )
+        match state.acquisition_error {
+            Some(OwnershipError::ForeignBackup(_) | OwnershipError::ConditionIgnored) => {
+                state.ownership == Some(OwnershipStatus::Unowned)
+            }
+            // A node that read the marker before the damage keeps writing.
+            Some(OwnershipError::Unreadable { .. }) => state.ownership.is_none(),
+            _ => false,
+        }
     }
 
     /// Records why this cluster cannot acquire `store`, or clears the reason with `None`.

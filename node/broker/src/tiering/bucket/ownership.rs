@@ -97,7 +97,10 @@ impl OwnershipMonitor {
             }
             // A failed request has already raised the object store alarm.
             Err(OwnershipError::Store(_) | OwnershipError::Backup(BackupError::Store(..))) => {}
-            Err(error @ OwnershipError::Unreadable { .. }) => self.report_if_persistent(error.to_string()),
+            Err(error @ OwnershipError::Unreadable { .. }) => {
+                self.report_if_persistent(error.to_string());
+                bucket.set_acquisition_error(&store, Some(error));
+            }
             Err(error) => {
                 bucket.set_write_blocker(Some(format!("nothing is uploaded: {error}")));
                 bucket.set_acquisition_error(&store, Some(error));
