@@ -20,7 +20,7 @@ pub use branches::{Branch, History, Origin};
 pub use receipt::{
     Ancestor, CopiedPartition, ReceiptDetails, RequestedTime, RestoreReceipt, TopicReplication,
 };
-pub use search::{BackupSummary, SelectedBackup, newest_backup};
+pub use search::{BackupSummary, SelectedBackup, find_unreadable_backups, newest_backup};
 pub(crate) use search::{NameUsage, find_name_usage, find_topics, load_backup};
 pub use uploads::UploadFilter;
 pub use writers::BackupWriter;

@@ -61,6 +61,20 @@ pub async fn newest_backup(
     Ok(None)
 }
 
+/// Downloads the backups `names`, and returns those that are damaged, missing or archived, or need a newer release.
+pub async fn find_unreadable_backups(
+    store: &dyn Store,
+    names: &[BackupName],
+) -> Result<Vec<BackupName>, StoreError> {
+    let check = async |name: BackupName| match load_backup(store, name).await {
+        Ok(loaded) => Ok(loaded.is_err().then_some(name)),
+        Err(error) if error.kind == StoreErrorKind::Archived => Ok(Some(name)),
+        Err(error) => Err(error),
+    };
+    let checks = Vec::from_iter(names.iter().map(|name| Box::pin(check(*name))));
+    Ok(parallel::try_join_all(parallel::LARGE_OBJECTS, checks).await?.into_iter().flatten().collect())
+}
+
 /// The topic that one backup has under the searched name.
 #[derive(Clone, Copy)]
 enum Sighting {

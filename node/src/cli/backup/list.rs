@@ -23,7 +23,7 @@ use serde::Serialize;
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
     store: StoreArgs,
-    /// Also print the time of every backup
+    /// Also download and check every backup, and print its time
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -48,6 +48,8 @@ struct BranchRow {
     parent_timestamp: Option<i64>,
     /// The time of each backup, oldest first.
     backup_timestamps: Vec<i64>,
+    /// The times of the backups that cannot be read. Without `--all`, only those after the newest readable one.
+    unreadable_timestamps: Vec<i64>,
     /// The user topics and their records in the newest readable backup. Null if none is readable.
     topics: Option<usize>,
     records: Option<u64>,
@@ -68,7 +70,8 @@ async fn print_branches(
     RestoreStore { url, store, .. }: RestoreStore,
     output: Output,
 ) -> Result<(), CliError> {
-    let branches = with_progress(|| format!("listing the backups in {url}"), read_branches(&*store)).await;
+    let branches =
+        with_progress(|| format!("listing the backups in {url}"), read_branches(args, &*store)).await;
     let branches =
         branches.map_err(|error| CliError::new(format!("the backups in {url} cannot be listed: {error}")))?;
     if branches.is_empty() {
@@ -85,7 +88,7 @@ async fn print_branches(
     })
 }
 
-async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> {
+async fn read_branches(args: &ListArgs, store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> {
     let history = history::load(store).await?;
     match StoreMove::find(store, &history).await {
         Ok(Some(moved)) => warn_of_move(&moved.notice),
@@ -96,6 +99,11 @@ async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> 
     for branch in &history.branches {
         let newest = history::newest_backup(store, &branch.backups).await?;
         let summary = newest.as_ref().map(|newest| BackupSummary::of_cluster(&newest.backup));
+        let selected = newest.as_ref().map(|newest| newest.backup.name);
+        let older = &branch.backups[..branch.backups.partition_point(|name| Some(*name) < selected)];
+        let mut unreadable =
+            if args.all { history::find_unreadable_backups(store, older).await? } else { Vec::new() };
+        unreadable.extend(branch.backups.iter().filter(|name| Some(**name) > selected));
         rows.push(BranchRow {
             branch: branch.id,
             is_current: history.current_branch() == Some(branch.id),
@@ -103,6 +111,7 @@ async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> 
             parent_branch: branch.parent.and_then(|parent| Some(history.branch_of(parent)?.id)),
             parent_timestamp: branch.parent.map(|parent| parent.time.0),
             backup_timestamps: branch.backups.iter().map(|name| name.time.0).collect(),
+            unreadable_timestamps: unreadable.iter().map(|name| name.time.0).collect(),
             topics: summary.map(|summary| summary.topics),
             records: summary.map(|summary| summary.records),
         });
@@ -114,6 +123,14 @@ fn format_time(ms: i64) -> String {
     datetime::format(Timestamp(ms))
 }
 
+impl BranchRow {
+    /// Formats the time of one of the branch's backups, and marks an unreadable one.
+    fn format_backup(&self, time: i64) -> String {
+        let mark = if self.unreadable_timestamps.contains(&time) { " (unreadable)" } else { "" };
+        format!("{}{mark}", format_time(time))
+    }
+}
+
 impl Listing {
     fn branch_table(&self) -> String {
         let mut rows =
@@ -123,8 +140,8 @@ impl Listing {
             rows.add_row([
                 format!("{}{}", row.branch, if row.is_current { " (current)" } else { "" }),
                 times.len().to_string(),
-                format_time(times[0]),
-                format_time(times[times.len() - 1]),
+                row.format_backup(times[0]),
+                row.format_backup(times[times.len() - 1]),
                 row.topics.map_or("unknown".to_owned(), |topics| topics.to_string()),
                 row.records.map_or("unknown".to_owned(), |records| records.to_string()),
                 row.cluster_id.as_deref().unwrap_or("unknown").to_owned(),
@@ -144,7 +161,7 @@ impl Listing {
         let mut rows = table(["BRANCH", "BACKUP"]);
         for row in &self.branches {
             for time in &row.backup_timestamps {
-                rows.add_row([row.branch.to_string(), format_time(*time)]);
+                rows.add_row([row.branch.to_string(), row.format_backup(*time)]);
             }
         }
         text(&rows)

@@ -500,3 +500,23 @@ fn a_restore_to_an_earlier_time_keeps_the_raised_delete_delay() {
     assert_eq!(fixture.run_ok(&bootstrap, "consume orders").lines().count(), 10);
     assert!(fixture.run_ok(&bootstrap, "config get highwater.tiering.delete.delay.ms").contains("777000000"));
 }
+
+#[test]
+fn backup_list_marks_unreadable_backups() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    fixture.run_all(&address(&broker), super::omissions::SAVE_TEN_ORDERS);
+    fixture.run_all(&address(&broker), &["topic create a", "backup now", "topic create b", "backup now"]);
+    broker.kill();
+    let count = |args: &str| {
+        let listing: serde_json::Value = serde_json::from_str(&fixture.run_ok("", args)).unwrap();
+        listing["branches"][0]["unreadable_timestamps"].as_array().unwrap().len()
+    };
+    assert_eq!(count("backup list URL --all --json"), 0);
+
+    let backups = fixture.objects_named("/metadata/0000-");
+    [&backups[0], &backups[backups.len() - 1]].into_iter().for_each(super::corrupt);
+    assert_eq!(count("backup list URL --json"), 1);
+    assert_eq!(count("backup list URL --all --json"), 2);
+    assert!(fixture.run_ok("", "backup list URL").contains("Z (unreadable)"));
+}
