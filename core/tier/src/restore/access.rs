@@ -53,6 +53,8 @@ pub struct AclChanges {
     pub returning_grants: Vec<Acl>,
     /// The grants that another cluster's topic has lost in later backups. The restore omits them.
     pub omitted_grants: Vec<Acl>,
+    /// Why each later backup that may have further changes cannot be read.
+    pub unreadable_backups: SortedSet<String>,
     /// All ACLs of a topic's original in its last backup.
     pub(super) at_deletion: Vec<Acl>,
 }
@@ -124,12 +126,12 @@ impl AclChanges {
     ) -> Result<(), StoreError> {
         let mut later = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
         later.retain(|name| *name > backup);
-        if let Some(newest) = newest_backup(store, &later).await? {
-            let changes = Self::between(restored, &newest.backup.image, None);
-            let users = users_with_revoked_credentials(restored, &newest.backup.image);
-            self.add_outdated_users(users, &newest.backup.image);
+        if let Some(newest) = self.read_newest(store, &later).await? {
+            let changes = Self::between(restored, &newest, None);
+            let users = users_with_revoked_credentials(restored, &newest);
+            self.add_outdated_users(users, &newest);
             self.missing_denials = changes.later_denials;
-            self.missing_grants = protective_grants(restored, &newest.backup.image, None);
+            self.missing_grants = protective_grants(restored, &newest, None);
             self.outdated_grants = changes.revoked_grants;
         }
         for branch in &history.branches {
@@ -149,6 +151,21 @@ impl AclChanges {
         Ok(())
     }
 
+    /// Returns the metadata of the last readable one of the backups `names`, and records the newer ones.
+    async fn read_newest(
+        &mut self,
+        store: &dyn Store,
+        names: &[BackupName],
+    ) -> Result<Option<MetadataImage>, StoreError> {
+        for name in names.iter().rev() {
+            match load_backup(store, *name).await? {
+                Ok(newest) => return Ok(Some(newest.image)),
+                Err(reason) => _ = self.unreadable_backups.insert(reason),
+            }
+        }
+        Ok(None)
+    }
+
     fn add_outdated_users(&mut self, users: impl IntoIterator<Item = String>, newest: &MetadataImage) {
         let credentials = &newest.security().credentials;
         for user in users {
@@ -166,8 +183,7 @@ impl AclChanges {
         branch: &Branch,
         restored: &MetadataImage,
     ) -> Result<(), StoreError> {
-        let Some(newest) = newest_backup(store, &branch.backups).await? else { return Ok(()) };
-        let newest = &newest.backup.image;
+        let Some(newest) = &self.read_newest(store, &branch.backups).await? else { return Ok(()) };
         let mut changes = Self::between(restored, newest, None);
         // The oldest readable backup stands in for a parent that is gone.
         let names = Vec::from_iter(branch.backups.iter().rev().copied().chain(branch.parent));
@@ -176,21 +192,22 @@ impl AclChanges {
             changes.later_denials.retain(|denial| !start.backup.image.security().acls.contains(denial));
         }
         let users = users_with_revoked_credentials(restored, newest);
-        let mut add_revocations_since = |earlier: &MetadataImage| {
+        let add_revocations_since = |found: &mut Self, earlier: &MetadataImage| {
             let had_grant = |grant: &&Acl| earlier.security().acls.contains(grant);
-            self.outdated_grants.extend(changes.revoked_grants.iter().filter(had_grant).cloned());
+            found.outdated_grants.extend(changes.revoked_grants.iter().filter(had_grant).cloned());
             let revoked_users = users_with_revoked_credentials(earlier, newest);
-            self.add_outdated_users(revoked_users.into_iter().filter(|user| users.contains(user)), newest);
+            found.add_outdated_users(revoked_users.into_iter().filter(|user| users.contains(user)), newest);
         };
         if let Some(start) = &start {
-            add_revocations_since(&start.backup.image);
+            add_revocations_since(self, &start.backup.image);
         }
         // An operator may have given the same access again on this branch, and revoked it later.
         if !changes.revoked_grants.is_empty() || !users.is_empty() {
             let own = Vec::from_iter(branch.backups.iter().copied().filter(|it| Some(*it) > branch.parent));
             for name in sample_backups(&own) {
-                if let Ok(saved) = load_backup(store, name).await? {
-                    add_revocations_since(&saved.image);
+                match load_backup(store, name).await? {
+                    Ok(saved) => add_revocations_since(self, &saved.image),
+                    Err(reason) => _ = self.unreadable_backups.insert(reason),
                 }
             }
         }
@@ -290,25 +307,38 @@ fn sample_backups(backups: &[BackupName]) -> impl Iterator<Item = BackupName> {
     (1..=backups.len()).filter(is_sampled).map(|distance| backups[backups.len() - distance])
 }
 
-/// Returns the last of the `later` backups that has `topic` with its ACLs there, or its own ACLs if none has.
+/// Returns the last of the `later` backups that has `topic` with its ACLs there, or its own ACLs if none has. Adds
+/// to `changes` the unreadable backups that may be the last one instead.
 pub(super) async fn find_last_acls(
     store: &dyn Store,
     mut later: Vec<BackupName>,
     topic: &OriginalTopic,
+    changes: &mut AclChanges,
 ) -> Result<(Option<BackupName>, Vec<Acl>), StoreError> {
+    let mut unreadable = Vec::new();
     let mut last = None;
     let mut acls = topic.acls.clone();
     while !later.is_empty() {
         let middle = later.len() / 2;
-        let Ok(saved) = load_backup(store, later.remove(middle)).await? else { continue };
+        let name = later.remove(middle);
+        let saved = match load_backup(store, name).await? {
+            Ok(saved) => saved,
+            Err(reason) => {
+                unreadable.push((name, reason));
+                continue;
+            }
+        };
         if saved.image.topic_by_id(topic.id).is_some() {
             acls = saved.image.security().acls.for_resource(Resource::topic(&topic.name)).cloned().collect();
             last = Some(saved.name);
             later.drain(..middle);
+            unreadable.retain(|(other, _)| *other > name);
         } else {
             later.truncate(middle);
+            unreadable.retain(|(other, _)| *other < name);
         }
     }
+    changes.unreadable_backups.extend(unreadable.into_iter().map(|(_, reason)| reason));
     Ok((last, acls))
 }
 

@@ -97,6 +97,13 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             indented(grants.iter())
         )),
         RevokedAccess { acls, protections, users } => describe_revoked_access(&acls, &protections, &users),
+        UncheckedAccess { reasons } => refusal(format!(
+            "the restore may undo changes of access that only these later backups have:{}\n  \
+             put the objects back from a copy of the store\n  \
+             or keep the clients stopped, add --allow-weaker-settings, and then review `highwater acl list` and the \
+             users' passwords",
+            indented(reasons.iter())
+        )),
         UnreadableBackups { reasons, readable } => refusal(format!(
             "{} damaged, and may have further records, topics or changes of access:{}\n  \
              put the objects back from a copy of the store, or restore the backup of {} with --skip-damaged",

@@ -100,6 +100,11 @@ pub(super) fn note_on_tiering(
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
     let mut notes = notes_on_acls(plan, selection.presence);
     notes.extend(notes_on_users(&plan.acl_changes));
+    notes.extend(plan.acl_changes.unreadable_backups.iter().map(|reason| {
+        format!(
+            "Warning: later changes of access may be missing, so review the ACLs and passwords: {reason}."
+        )
+    }));
     notes.extend(note_on_gaps(selection, plan));
     notes.extend(notes_on_uploads(plan));
     notes.extend(notes_on_lost_metadata(plan));

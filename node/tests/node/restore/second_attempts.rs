@@ -437,7 +437,8 @@ fn a_new_branch_without_a_readable_backup_needs_a_choice() {
         }
     }
     fixture.assert_fails("", "restore URL --dry-run", "branch 1 may fit this request");
-    fixture.run_ok("", "restore URL --dry-run --branch 0");
+    fixture.assert_fails("", "restore URL --dry-run --branch 0", "may undo changes of access");
+    fixture.run_ok("", "restore URL --dry-run --branch 0 --allow-weaker-settings");
 }
 
 #[test]
@@ -637,4 +638,35 @@ fn a_longer_delete_delay_from_the_old_settings_files_comes_back() {
     fixture.run_ok(&address(&new), "restore URL --force");
     let summary = fixture.run_ok(&address(&new), "config get highwater.tiering.delete.delay.ms");
     assert!(summary.contains("604800000"), "{summary}");
+}
+
+#[test]
+fn a_damaged_later_backup_does_not_hide_a_revocation() {
+    const REFUSAL: &str = "may undo changes of access";
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    let bootstrap = address(&old);
+    fixture.run_ok(&bootstrap, "acl allow -u bob -o read -t orders");
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let at = at_now();
+    fixture.run_all(&bootstrap, &[PRODUCE, "backup now"]);
+    let intact = fixture.objects_named("/metadata/");
+    fixture.run_all(&bootstrap, &["acl remove -t orders", "backup now"]);
+    old.kill();
+    fixture.objects_named("/metadata/").iter().filter(|path| !intact.contains(path)).for_each(super::corrupt);
+    fixture.assert_fails("", "restore URL --dry-run", "--skip-damaged");
+    fixture.assert_fails("", &format!("restore URL --dry-run {at}"), REFUSAL);
+
+    let own_store = fixture.dir.path().join("own");
+    std::fs::create_dir(&own_store).unwrap();
+    let url = format!("highwater.tiering.url=file://{}", own_store.display());
+    let other = fixture.broker("other").set(&url).start();
+    fixture.assert_fails(&address(&other), &format!("restore URL --topic orders --read-only {at}"), REFUSAL);
+
+    let new = fixture.idle_broker("new");
+    let restore = format!("restore URL --force {at}");
+    fixture.assert_fails(&address(&new), &restore, REFUSAL);
+    fixture.assert_fails(&address(&new), &format!("{restore} --skip-damaged"), REFUSAL);
+    let report = fixture.run_ok(&address(&new), &format!("{restore} --allow-weaker-settings"));
+    assert_line(&report, &["later changes of access may be missing", "metadata/0000-"]);
 }

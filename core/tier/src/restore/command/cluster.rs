@@ -99,7 +99,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         plan.acl_changes.omit_existing_users(&target.user_names().await);
         let weaknesses = Vec::from_iter(Self::find_revoked_access(&plan));
-        self.validate(target, &plan, weaknesses).await?;
+        self.validate(target, &selection.selected, &plan, weaknesses).await?;
 
         if !is_owner && !self.params.force {
             self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;

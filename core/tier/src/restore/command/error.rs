@@ -50,6 +50,8 @@ pub enum RestoreError {
     /// A restored cluster would regain these grants or lack these denials, and accept the old passwords of these users.
     /// It would also lack the `protections`: the grants without which a resource is open to everyone.
     RevokedAccess { acls: Vec<Acl>, protections: Vec<Acl>, users: Vec<String> },
+    /// Later backups may record revocations that the restore would undo, but cannot be read, for these `reasons`.
+    UncheckedAccess { reasons: Vec<String> },
     /// Newer backups than the one from the time `readable` fit the request, but cannot be read, for these `reasons`.
     UnreadableBackups { reasons: Vec<String>, readable: Timestamp },
     /// The backup references these damaged or missing objects.
@@ -62,7 +64,7 @@ pub enum RestoreError {
     RecordsDropped { selected: Timestamp, earlier: Timestamp },
     /// Copying found the loss that the inner error describes.
     LossDuringCopy(Box<Self>),
-    /// A dry run found this number of damaged or missing objects, including newer backups.
+    /// A dry run found this number of damaged or missing objects.
     VerificationFailed { objects: usize },
     /// A dry run found that the encoded metadata exceed the controller's limit.
     MetadataTooLarge { bytes: usize },

@@ -184,12 +184,25 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if bytes > RESTORATION_BYTES_MAX {
             return Err(RestoreError::MetadataTooLarge { bytes });
         }
-        let objects = plan.damage.len() + selected.unreadable.len();
+        self.check_skipped_backups(selected)?;
+        let objects = plan.damage.len();
         if objects > 0 && !self.params.skip_damaged {
             return Err(RestoreError::VerificationFailed { objects });
         }
         self.check_losses(plan)?;
-        self.check_expiry(plan)
+        self.check_expiry(plan)?;
+        match Self::find_unchecked_access(selected, plan) {
+            Some(refusal) if !self.params.allow_weaker_settings => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the refusal for the unreadable backups that hide later changes of access. Those that `selected` stands in
+    /// for are left to [`Self::check_skipped_backups`].
+    fn find_unchecked_access(selected: &SelectedBackup, plan: &RestorePlan) -> Option<RestoreError> {
+        let unreadable = plan.acl_changes.unreadable_backups.iter();
+        let reasons = Vec::from_iter(unreadable.filter(|it| !selected.unreadable.contains(it)).cloned());
+        (!reasons.is_empty()).then_some(RestoreError::UncheckedAccess { reasons })
     }
 
     /// Rejects a plan with topics whose retention would delete all their records, unless the operator has allowed that.
@@ -245,15 +258,18 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if gaps.is_empty() { Ok(()) } else { Err(RestoreError::TieredGaps(gaps)) }
     }
 
-    /// Has the controller validate `plan`, and fails if the command has found `weaknesses` of its own.
+    /// Has the controller validate `plan`, and fails if the command has found `weaknesses` of its own, or could not
+    /// check for them.
     ///
     /// One flag accepts all weaker settings, so a refusal must show all of them.
     async fn validate<T: RestoreTarget>(
         &self,
         target: &T,
+        selected: &SelectedBackup,
         plan: &RestorePlan,
         mut weaknesses: Vec<RestoreError>,
     ) -> Result<(), T::Error> {
+        weaknesses.extend(Self::find_unchecked_access(selected, plan));
         let mut verdict = target.validate(&plan.restoration).await;
         if self.params.allow_weaker_settings {
             return verdict;

@@ -249,7 +249,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         denials.retain(|acl| acl.permission == Permission::Deny);
         if selection.presence == TopicPresence::Deleted {
             let later = selection.history.backups_after(selection.branch, backup);
-            let (_, last) = self.read_source(find_last_acls(store, later, original)).await?;
+            let (_, last) =
+                self.read_source(find_last_acls(store, later, original, &mut plan.acl_changes)).await?;
             // Only the original's own cluster can check that those grants still apply.
             if !selection.is_foreign {
                 original.acls.extend_from_slice(&last);
@@ -285,7 +286,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let backup = selection.selected.backup.name;
         let is_grant = |acl: &Acl| acl.permission == Permission::Allow;
         let later = selection.history.backups_after(selection.branch, backup);
-        let (last, acls) = self.read_source(find_last_acls(store, later, original)).await?;
+        let (last, acls) =
+            self.read_source(find_last_acls(store, later, original, &mut plan.acl_changes)).await?;
         let mut states = vec![acls];
         if selection.presence == TopicPresence::Deleted {
             let search = read_acl_history(store, &selection.history, last.unwrap_or(backup), original);
@@ -308,7 +310,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let protection = &mut plan.restoration.protection;
         let Some(original) = &mut protection.topic else { return Ok(()) };
         let later = selection.history.backups_after(selection.branch, selection.selected.backup.name);
-        let (_, last) = self.read_source(find_last_acls(&*self.source.store, later, original)).await?;
+        let (_, last) = self
+            .read_source(find_last_acls(&*self.source.store, later, original, &mut plan.acl_changes))
+            .await?;
         // For its own branches, the controller compares the grants with the current ones.
         if selection.is_foreign {
             plan.acl_changes.drop_revoked_grants(&mut original.acls, &last, protection.default_access);

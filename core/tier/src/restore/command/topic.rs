@@ -115,7 +115,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.decide_removed_denials(target, &selection, generation, &mut plan).await?;
         }
         plan.rename_topic_id(self.copy_id);
-        self.validate(target, &plan, self.find_weaker_protection(&plan, &summary, new_name)).await?;
+        let weaknesses = self.find_weaker_protection(&plan, &summary, new_name);
+        self.validate(target, &selection.selected, &plan, weaknesses).await?;
         // The controller takes --allow-weaker-settings as consent to this loss, although it may be meant for an ACL.
         self.check_expiry(&plan)?;
         // Copying may take long, so the schemas that are known without it are checked first.
