@@ -255,6 +255,8 @@ pub struct RestorePlan {
     pub uncopied: Vec<command::PartitionRange>,
     /// The backups that still have records which were deleted after an earlier restore.
     pub expired_records: Vec<ExpiredRecords>,
+    /// The backups of earlier clusters that still have records of partitions which a restored cluster gets empty.
+    pub dropped_records: Vec<ExpiredRecords>,
     /// The last other topic of the restored name, if clients have written to it.
     pub replaced_topic: Option<ReplacedTopic>,
     /// The branches with records that a restored cluster may lack.

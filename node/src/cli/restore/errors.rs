@@ -7,6 +7,7 @@ use highwater_core::security::{Acl, Permission};
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::history::{BackupWriter, Branch};
+use highwater_tier::restore::ExpiredRecords;
 use highwater_tier::restore::command::{
     BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence,
 };
@@ -136,6 +137,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             datetime::format(earlier),
             datetime::format(selected)
         )),
+        EmptyTopics(dropped) => describe_empty_topics(&dropped),
         LossDuringCopy(loss) => CliError::new(format!(
             "{}\n  if objects are missing because retention deleted them during the copy, run the command again",
             describe(*loss)
@@ -260,6 +262,20 @@ fn describe_revoked_access(acls: &[Acl], protections: &[Acl], users: &[String]) 
          keep the clients stopped, add --allow-weaker-settings, and then repeat the changes that you still need, with \
          `highwater acl` and `highwater user`",
         indented(Vec::from_iter(acls.chain(protections).chain(users)).iter())
+    ))
+}
+
+fn describe_empty_topics(dropped: &[ExpiredRecords]) -> CliError {
+    let lines = dropped.iter().map(|ExpiredRecords { backup, topics }| {
+        let time = datetime::format(backup.time);
+        format!("`--at {time}` restores an earlier backup that has records of {}", format_name_list(topics))
+    });
+    refusal(format!(
+        "topics would come back empty: a restored cluster has dropped their records from its backups, as happens with \
+         highwater.tiering.backup=false{}\n  \
+         --allow-empty-topics restores them empty, with the later state of everything else; until that backup expires, \
+         `highwater restore URL --topic TOPIC --as NEW --at TIME` then copies their records",
+        indented(lines)
     ))
 }
 

@@ -109,6 +109,10 @@ pub(super) struct RestoreArgs {
     /// Continue even if a topic's retention would immediately delete all its restored records
     #[arg(long)]
     allow_expired_records: bool,
+    /// Continue even if topics would come back empty because an earlier restored cluster dropped their records from its
+    /// backups
+    #[arg(long, conflicts_with = "topic")]
+    allow_empty_topics: bool,
     /// Read and check every object in the backup, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -148,6 +152,7 @@ impl RestoreArgs {
             settings: self.settings.clone(),
             allow_weaker_settings: self.allow_weaker_settings,
             allow_expired_records: self.allow_expired_records,
+            allow_empty_topics: self.allow_empty_topics,
             allow_running_consumers: self.allow_running_consumers,
             download_all: self.download,
             skip_damaged: self.skip_damaged,

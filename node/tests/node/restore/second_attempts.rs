@@ -670,3 +670,25 @@ fn a_damaged_later_backup_does_not_hide_a_revocation() {
     let report = fixture.run_ok(&address(&new), &format!("{restore} --allow-weaker-settings"));
     assert_line(&report, &["later changes of access may be missing", "metadata/0000-"]);
 }
+
+#[test]
+fn topics_that_a_restored_cluster_has_dropped_come_back_empty_only_by_choice() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    old.kill();
+    let first = fixture.broker("first").set("highwater.tiering.backup=false").start();
+    fixture.run_ok(&address(&first), "restore URL --force --download --allow-weaker-settings");
+    fixture.until(&address(&first), "restore URL --dry-run", "--allow-empty-topics");
+    first.kill();
+
+    let second = fixture.idle_broker("second");
+    let bootstrap = address(&second);
+    let (code, _, refusal) = fixture.run(&bootstrap, "restore URL --force");
+    assert!(code == 1 && refusal.contains("has records of orders"), "{refusal}");
+    let at = refusal.split('`').nth(1).expect("the refusal names an earlier backup");
+    assert!(!fixture.run_ok("", &format!("restore URL --dry-run {at}")).contains("EMPTY"));
+    assert_line(&fixture.run_ok(&bootstrap, "restore URL --force --allow-empty-topics"), &["EMPTY: orders"]);
+    fixture.run_ok(&bootstrap, &format!("{COPY} {at} --allow-weaker-settings"));
+    assert_eq!(fixture.run_ok(&bootstrap, "consume copy"), numbers(0..10));
+}

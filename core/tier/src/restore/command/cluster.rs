@@ -82,6 +82,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.check_skipped_backups(&selection.selected)?;
         self.check_losses(&plan)?;
         self.check_expiry(&plan)?;
+        self.check_empty_topics(&selection, &plan)?;
         if self.params.is_read_only {
             plan.offset_new_schema_ids(identity.mark);
         }

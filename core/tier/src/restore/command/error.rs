@@ -4,7 +4,7 @@ use crate::backup::BackupName;
 use crate::control::LostOffsetRange;
 use crate::history::{BackupSummary, BackupWriter, Branch};
 use crate::relocation::StoreMove;
-use crate::restore::DamagedObject;
+use crate::restore::{DamagedObject, ExpiredRecords};
 use crate::store::StoreError;
 use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::security::Acl;
@@ -62,6 +62,8 @@ pub enum RestoreError {
     TieredGaps(Vec<LostOffsetRange>),
     /// The `selected` backup has no records of the topic, but an `earlier` one has some that were not trimmed.
     RecordsDropped { selected: Timestamp, earlier: Timestamp },
+    /// A restored cluster would get empty partitions, although these backups of earlier clusters have their records.
+    EmptyTopics(Vec<ExpiredRecords>),
     /// Copying found the loss that the inner error describes.
     LossDuringCopy(Box<Self>),
     /// A dry run found this number of damaged or missing objects.

@@ -70,6 +70,8 @@ pub struct RestoreParams {
     pub allow_weaker_settings: bool,
     /// Whether to restore topics whose retention deletes all their records at once.
     pub allow_expired_records: bool,
+    /// Whether to restore a cluster with empty partitions whose records an earlier cluster's backup still has.
+    pub allow_empty_topics: bool,
     /// Whether to restore `topic` although consumers of its name are running, and may skip records.
     pub allow_running_consumers: bool,
     /// Whether the brokers download the records of all topics.
@@ -172,7 +174,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let options = self.options(generation, &RestoreTargetSummary::default(), Verification::AllObjects);
         let selection = self.select(options, None).await?;
         let (plan, _) = self.plan(&selection, options).await?;
-        let verdict = self.check_dry_run(&selection.selected, &plan);
+        let verdict = self
+            .check_dry_run(&selection.selected, &plan)
+            .and_then(|()| self.check_empty_topics(&selection, &plan));
         let undoes_revocations = self.params.topic.is_none()
             && !self.params.allow_weaker_settings
             && Self::find_revoked_access(&plan).is_some();
@@ -214,6 +218,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let expired = topics.iter().filter(|topic| conditions.has_only_expired_records(topic));
         let topics = Vec::from_iter(expired.map(|topic| topic.name.clone()));
         if topics.is_empty() { Ok(()) } else { Err(RestoreError::AllRecordsExpired { topics }) }
+    }
+
+    /// Rejects a plan that lacks the records which a restored cluster has dropped from its backups, unless the operator
+    /// has allowed that, or has chosen the backup by its exact time.
+    fn check_empty_topics(&self, selection: &Selection, plan: &RestorePlan) -> Result<(), RestoreError> {
+        let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
+        if plan.dropped_records.is_empty() || self.params.allow_empty_topics || is_exact_backup {
+            return Ok(());
+        }
+        Err(RestoreError::EmptyTopics(plan.dropped_records.clone()))
     }
 
     /// Validates the operator's topic settings as a cluster with default settings would.

@@ -6,7 +6,7 @@ use super::{
 use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
 use crate::restore::access::{find_earlier_acls, find_last_acls, read_acl_history};
-use crate::restore::expired_records::find_expired_records;
+use crate::restore::expired_records::{find_dropped_records, find_expired_records};
 use crate::restore::later_uploads::find_unsaved_topics;
 use crate::restore::other_branches::find_branches_ahead;
 use crate::restore::point_in_time::later_schemas::{LaterSchemas, schemas_pointer};
@@ -144,6 +144,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 let search = Box::pin(find_branches_ahead(store, &selection.history, selection, &plan));
                 plan.branches_ahead = self.read_source(search).await?;
             }
+            let search = find_dropped_records(store, &selection.history, backup.name, &plan.partitions);
+            plan.dropped_records = self.read_source(search).await?;
             let changes = &mut plan.acl_changes;
             self.read_source(changes.compare_with_newest(
                 store,
