@@ -14,11 +14,16 @@ pub enum Decision {
     Schemas,
     /// The source deleted records before they were copied.
     Gaps,
+    /// A copy lacks a topic setting that the operator had given to a deleted copy.
+    Settings,
+    /// The command also covers topics that are already writable, and that may be those of a rehearsal.
+    Promoted,
 }
 
 impl Decision {
     /// Every kind.
-    pub const ALL: [Self; 4] = [Self::Acls, Self::Offsets, Self::Schemas, Self::Gaps];
+    pub const ALL: [Self; 6] =
+        [Self::Acls, Self::Offsets, Self::Schemas, Self::Gaps, Self::Settings, Self::Promoted];
 
     /// Returns the value for `--accept`.
     pub const fn name(self) -> &'static str {
@@ -27,6 +32,8 @@ impl Decision {
             Self::Offsets => "offsets",
             Self::Schemas => "schemas",
             Self::Gaps => "gaps",
+            Self::Settings => "settings",
+            Self::Promoted => "promoted",
         }
     }
 

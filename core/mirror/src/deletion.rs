@@ -3,6 +3,7 @@
 use crate::catalog::SourceTopic;
 use crate::confirmation::ContentMismatch;
 use crate::error::SourceError;
+use crate::finding::MirrorFinding;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
@@ -222,6 +223,26 @@ impl DeletionImpact {
         copied.retain(|range| !range.is_empty());
         let produced = end.max(log.start)..log.end;
         TargetOnlyOffsets { copied, produced: (!produced.is_empty()).then_some(produced) }
+    }
+
+    /// Returns those writable `topics` of `status` that one of `mirrors` would replace with a read-only copy. Their
+    /// deletion may be meant as a rollback, or to remove or recreate the topic. On a standby, only the first is usual.
+    pub fn recopied_topics(
+        &self,
+        status: &MirrorStatus,
+        mirrors: &[MirrorStatus],
+        topics: &SortedSet<String>,
+    ) -> SortedSet<String> {
+        let mut recopied = SortedSet::new();
+        for mirror in mirrors.iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id) {
+            if mirror.findings().iter().any(MirrorFinding::is_standby_note) {
+                continue;
+            }
+            let mut selected = topics.clone();
+            mirror.retain_selected(&mut selected);
+            recopied.extend(selected.into_iter().filter(|name| !self.absent_at_source.contains(name)));
+        }
+        recopied
     }
 
     /// Returns "GROUP in TOPIC" for each position that the moved `groups` have in a deleted copy.

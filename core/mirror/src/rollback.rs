@@ -472,6 +472,8 @@ pub struct OffsetRestore<'a> {
 pub enum RestoreAction {
     /// Commit the offsets as the group's own.
     Commit(GroupOffsets),
+    /// Drop the entry, because the source has the same offsets. As the group's own, they would stop following it.
+    Follow,
     /// Decide in a later round, because the copy lacks records or a cluster's offsets are unknown.
     Wait,
     /// The offsets no longer apply, for this reason.
@@ -484,6 +486,9 @@ impl OffsetRestore<'_> {
         let is_current = image.mirrors().history().offsets(self.key) == Some(self.saved);
         if !is_current || image.topic_by_id(self.topic.id).is_none() {
             return Vec::new();
+        }
+        if self.action == RestoreAction::Follow {
+            return vec![removal_record(self.key)];
         }
         let entry = SavedOffsets {
             state,
@@ -564,7 +569,10 @@ pub fn plan_restore<'a>(
             Some(groups) if !saved.offsets.is_empty() && has_source_changed(image, key, saved, groups) => {
                 restore_action(target, topic.id, &key.group, &raise_to_source(target, topic, saved, &source))
             }
-            Some(_) => restore_action(target, topic.id, &key.group, saved),
+            Some(_) => match restore_action(target, topic.id, &key.group, saved) {
+                RestoreAction::Commit(_) if saved.offsets == source => RestoreAction::Follow,
+                action => action,
+            },
         };
         restores.push(OffsetRestore { key, topic, action, saved, source });
     }

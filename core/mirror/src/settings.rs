@@ -132,6 +132,20 @@ impl TargetTopic<'_> {
         longer.collect()
     }
 
+    /// Whether a copy with the explicit `settings` lacks the `value` that a deleted copy had, and does not get the
+    /// setting `name` from the source either. A setting that is never copied counts as chosen once it has any value.
+    pub(crate) fn has_lost_setting(&self, settings: &ConfigMap, name: &str, value: &str) -> bool {
+        let Some(current) = self.effective_value(settings, name) else { return false };
+        match SettingRule::for_setting(name, self.has_local_retention, self.options) {
+            SettingRule::Follows => false,
+            SettingRule::IncreaseOnly => is_lower_limit(&current, value),
+            SettingRule::Once => !is_equivalent(&current, value),
+            SettingRule::Excluded | SettingRule::Local => {
+                !settings.contains_key(name) && !is_equivalent(&current, value)
+            }
+        }
+    }
+
     /// Returns the effective value of the setting `name` in the target, given the topic's explicit `settings`.
     /// Returns `None` if the target has no such setting.
     fn effective_value(&self, settings: &ConfigMap, name: &str) -> Option<String> {

@@ -2,6 +2,7 @@
 //! UI and the metrics display.
 
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::selection::{MirrorSelection, TopicDecision};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicPartition};
 use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
 use highwater_core::replica::LostRange;
@@ -127,6 +128,13 @@ impl MirrorStatus {
             findings.insert(0, MirrorFinding::new(FindingVerdict::Unknown, sentence));
         }
         findings
+    }
+
+    /// Removes the names that the mirror's `--topics` and `--exclude-topics` do not select.
+    pub(crate) fn retain_selected(&self, names: &mut SortedSet<String>) {
+        if let Ok(selection) = MirrorSelection::compile(&self.mirror, &self.details.options) {
+            names.retain(|name| selection.decide_topic(name, false) == TopicDecision::Copied);
+        }
     }
 
     /// Returns the names of the topics that are still read-only.

@@ -161,6 +161,21 @@ impl SourceHistory {
         }
     }
 
+    /// Returns the name and value of each of a cluster's [`CopiedRule::SavedSetting`] entries for `topic`.
+    pub fn saved_settings(&self, cluster_id: &str, topic: &str) -> Vec<(&str, &str)> {
+        let first =
+            (cluster_id.to_owned(), CopiedRule::SavedSetting(topic.to_owned(), String::new(), String::new()));
+        let settings = self.rules.iter_from(&first).map_while(|(key, ())| match key {
+            (source, CopiedRule::SavedSetting(owner, name, value))
+                if source == cluster_id && owner == topic =>
+            {
+                Some((name.as_str(), value.as_str()))
+            }
+            _ => None,
+        });
+        settings.collect()
+    }
+
     /// Whether the last deletion of a copy of `topic` failed to save the groups' offsets.
     pub fn has_unsaved_offsets(&self, cluster_id: &str, topic: &str) -> bool {
         self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::UnsavedOffsets(topic.to_owned())))

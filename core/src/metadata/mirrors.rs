@@ -216,6 +216,9 @@ pub enum CopiedRule {
     /// A scope of the schema registry, and the compatibility level that a mirror has given to it. Occurs only in a
     /// [`SourceHistory`].
     CompatibilityLevel(String, String),
+    /// The name of a deleted copy, and the name and value of one of its settings that may not have come from the source.
+    /// The entry ends when a later copy becomes writable. Occurs only in a [`SourceHistory`].
+    SavedSetting(String, String, String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.
@@ -460,6 +463,11 @@ impl MirrorsImage {
     /// Whether the named mirror has the option `--standby`.
     pub fn is_standby(&self, name: &str) -> bool {
         self.rules.contains_key(&(name.to_owned(), CopiedRule::Standby))
+    }
+
+    /// Whether the named mirror has the marker [`CopiedRule::RepeatedCopy`].
+    pub fn has_repeated_copy(&self, name: &str) -> bool {
+        self.rules.contains_key(&(name.to_owned(), CopiedRule::RepeatedCopy))
     }
 
     /// Whether any mirror of this source cluster is known to have made a topic writable.

@@ -15,7 +15,7 @@ use highwater_mirror::message::{
 use highwater_mirror::offsets::{SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::rollback::{self, RestoreAction};
-use highwater_mirror::saved_offsets;
+use highwater_mirror::{saved_offsets, saved_settings};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -164,6 +164,7 @@ impl MirrorService {
             None => rollback::record_unsaved_offsets(image, topics, now),
         };
         records.extend(rollback::record_repeated_copies(image, topics));
+        records.extend(saved_settings::save(image, topics));
         records
     }
 
@@ -232,6 +233,7 @@ async fn restore_saved_offsets(
         let outcome = if let RestoreAction::Commit(_) = restore.action { outcomes.next() } else { None };
         let state = match (&restore.action, outcome) {
             (RestoreAction::Discard(state), _) => *state,
+            (RestoreAction::Follow, _) => SavedOffsetsState::Restored,
             (_, Some(GroupCommitOutcome::ActiveInTarget)) => SavedOffsetsState::GroupActive,
             (_, Some(GroupCommitOutcome::Committed)) => SavedOffsetsState::Restored,
             _ => continue,

@@ -8,9 +8,10 @@ use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
     DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, NAME_TAKEN,
     RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, STANDBY_SUSPENDED,
-    merge_findings,
+    WRITABLE_IN_OTHER_MIRROR, merge_findings,
 };
 use crate::ownership::TargetTopics;
+use crate::saved_settings;
 use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
 use highwater_core::config::{ConfigMap, REMOTE_STORAGE};
@@ -298,10 +299,12 @@ impl SyncDraft<'_> {
             Some((&mirror_topic.mirror, self.image().mirrors().get(&mirror_topic.mirror)?))
         });
         if let Some((other, _)) = mirror.filter(|(_, other)| other.cluster_id == self.mirror.cluster_id) {
+            let is_writable = mirror_topic.is_some_and(|it| it.phase.is_writable());
+            let state = if is_writable { WRITABLE_IN_OTHER_MIRROR } else { IN_OTHER_MIRROR };
             return self.add_topic_finding(
                 FindingVerdict::Excluded,
                 name,
-                format!("the mirror {other}{IN_OTHER_MIRROR}"),
+                format!("the mirror {other}{state}"),
             );
         }
         let promoted = CopiedRule::Promoted(topic.id);
@@ -342,7 +345,9 @@ impl SyncDraft<'_> {
         } else {
             target.translate(source)
         };
-        self.findings.extend(translated.findings);
+        let saved = self.image().mirrors().history().saved_settings(&self.mirror.cluster_id, &source.name);
+        let lost = saved_settings::finding(&target, &source.name, &translated.settings, &saved);
+        self.findings.extend(translated.findings.into_iter().chain(lost));
         let mut settings = translated.settings;
         if current != Some(&settings) && is_paused {
             return self.add_topic_finding(

@@ -9,8 +9,8 @@ use crate::finding::{FindingVerdict, MirrorFinding, SCHEMAS_MISSING};
 use crate::message::MirrorRejection;
 use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::promotion_points::migration_of;
-use crate::saved_offsets;
 use crate::selection::MirrorSelection;
+use crate::{saved_offsets, saved_settings};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
     CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
@@ -108,6 +108,9 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
                 report("Denials and revoked grants that then count as the source's policy", acl.to_string());
             }
             CopiedRule::MigratedName(name) => report(FORGOTTEN_TOPICS, name.clone()),
+            CopiedRule::SavedSetting(topic, ..) => {
+                report("Topics that lose their saved settings", topic.clone())
+            }
             CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
             CopiedRule::MigratedWithoutAcls(name) => {
                 report(
@@ -230,7 +233,8 @@ pub(super) fn record_migrated_names(
     added.chain(removed).take(RECORDS_MAX).map(record).collect()
 }
 
-/// Plans to remember the name of a topic of `mirror`, for the batch that makes the topic writable.
+/// Plans to remember the name of a topic of `mirror`, and to drop its saved settings, for the batch that makes the topic
+/// writable.
 pub(super) fn record_migrated_name(
     image: &MetadataImage,
     mirror: &str,
@@ -245,11 +249,13 @@ pub(super) fn record_migrated_name(
     };
     let record =
         |rule, is_present| source_record(SourceRecord::Rule(mirror.cluster_id.clone(), rule, is_present));
-    vec![
+    let mut records = saved_settings::discard(image, &mirror.cluster_id, topic);
+    records.extend([
         record(CopiedRule::MigratedName(topic.to_owned()), true),
         record(CopiedRule::FailedOverName(topic.to_owned()), matches!(phase, MirrorPhase::FailedOver(_))),
         record(CopiedRule::MigratedWithoutAcls(topic.to_owned()), !mirror.should_copy_rules),
-    ]
+    ]);
+    records
 }
 
 impl SyncDraft<'_> {

@@ -41,7 +41,7 @@ impl SyncDraft<'_> {
         let (copied, copied_by_siblings) =
             (self.copied_values(&self.copied_rules), self.copied_values(&self.copied_by_siblings));
         let mut local =
-            if topics.is_declared_standby() { self.selected_group_settings() } else { Vec::new() };
+            if self.may_have_trial_values(topics) { self.selected_group_settings() } else { Vec::new() };
         local.retain(|key| !copied_by_siblings.contains_key(key));
         let leftovers = self.leftover_values(topics);
         let keys = source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers);
@@ -103,6 +103,15 @@ impl SyncDraft<'_> {
         topics.values_left_by_other_sources().filter_map(leftover).collect()
     }
 
+    /// Whether a value that an operator has set in the target may be left over from a rehearsal.
+    fn may_have_trial_values(&self, topics: &TargetTopics) -> bool {
+        let has_deleted_trial_mirror = !self.is_add_only
+            && self.inherited_rules.iter().any(|rule| matches!(rule, CopiedRule::Value(..)));
+        topics.is_declared_standby()
+            || has_deleted_trial_mirror
+            || self.copied_rules.contains(&CopiedRule::RepeatedCopy)
+    }
+
     /// Returns the settings that the selected groups have in the target.
     fn selected_group_settings(&self) -> Vec<ValueKey> {
         let image = self.image();
@@ -144,6 +153,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::ExcludedGroups(..)
                 | CopiedRule::RevokedGrant(_)
                 | CopiedRule::CompatibilityLevel(..)
+                | CopiedRule::SavedSetting(..)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.
@@ -177,9 +187,11 @@ impl SyncDraft<'_> {
         let difference = describe_difference(key, target_value.as_ref(), source_value);
         let may_be_in_use = topics.serves_other_source() || (self.is_add_only && !topics.is_restarting());
         let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
-            if topics.is_declared_standby() {
+            if self.may_have_trial_values(topics) {
                 let sentence = format!(
-                    "{difference}. It follows again once the values are equal. --exclude-settings {} leaves it out.",
+                    "{difference}. It follows again once the values are equal: run `{}` here. --exclude-settings {} \
+                     leaves it out.",
+                    alter_command(key, source_value),
                     key.1
                 );
                 return self

@@ -2,6 +2,7 @@
 
 use super::controller;
 use super::findings::{FindingsReport, section};
+use super::topic_deletion::{UNKNOWN_CONSUMERS, check_no_consumers};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -117,12 +118,13 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 check_losses(args, status, &impact)?;
             }
             if args.execute && !args.force {
-                super::topic_deletion::check_no_consumers(&client, &deleted_topics).await?;
+                check_no_consumers(&client, &deleted_topics).await?;
             }
             if !kept_topics.is_empty() {
                 found = remaining_findings(status, &deleted_topics);
             }
             found.notes.extend(only_copies_note(args, &impact));
+            found.notes.extend((!deleted_topics.is_empty()).then(|| UNKNOWN_CONSUMERS.to_owned()));
             let lost = impact.lost_positions(&status.moved_groups);
             if !deleted_topics.is_empty() && !lost.is_empty() {
                 found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&lost)));

@@ -4,6 +4,7 @@ use super::controller::{promotion_points, send_if_supported, unexpected};
 use super::delete::{loss_reason, only_copies_reason, only_copies_text, request_impact};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
+use highwater_core::sorted::SortedSet;
 use highwater_mirror::deletion::{DeletionImpact, TargetOnlyOffsets};
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
@@ -28,6 +29,10 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Names what [`check_no_consumers`] cannot detect.
+pub(super) const UNKNOWN_CONSUMERS: &str = "It is unknown whether a disconnected consumer without a group holds a \
+    position here. Restart any such consumer from a valid offset, or it may skip records of the next copy.";
+
 /// What the deletion of mirror topics loses.
 #[derive(Default)]
 pub(in crate::cli) struct MirrorLosses {
@@ -47,6 +52,8 @@ pub(in crate::cli) struct MirrorLosses {
     migrated: PromotionPoints,
     /// The topics that occupy the name of a selected topic, which a mirror copies as soon as they are deleted.
     placeholders: Vec<String>,
+    /// The writable topics that a mirror copies again as soon as they are deleted.
+    recopied: SortedSet<String>,
 }
 
 impl MirrorLosses {
@@ -63,7 +70,7 @@ impl MirrorLosses {
                 timeout(QUERY_TIMEOUT, promotion_points(client, others)).await.unwrap_or_default();
         }
         losses.migrated.assign_to(&mut mirrors);
-        for mut status in mirrors {
+        for mut status in mirrors.clone() {
             let taken = status.findings().into_iter().filter(MirrorFinding::is_name_taken);
             losses.placeholders.extend(taken.flat_map(|it| it.topics).filter(|name| topics.contains(name)));
             status.topics.retain(|topic| topics.contains(&topic.name));
@@ -78,6 +85,8 @@ impl MirrorLosses {
             }
             let impact = assess(client, &status, level).await;
             losses.migrated.retain_uncompared(&mut status, &impact);
+            let writable = status.topics.iter().filter(|it| it.phase.is_writable()).map(|it| it.name.clone());
+            losses.recopied.extend(impact.recopied_topics(&status, &mirrors, &writable.collect()));
             losses.add_writable(&status, &impact, writable_partitions(client, &status, &impact).await);
             losses
                 .refusals
@@ -124,6 +133,21 @@ impl MirrorLosses {
         )))
     }
 
+    /// Refuses to guess whether the deletion of a topic that producers have written to is a rollback.
+    pub(in crate::cli) fn check_recopy(&self) -> Result<(), CliError> {
+        let in_use = self.produced.iter().filter(|it| self.recopied.contains(&it.name.topic));
+        let lines = Vec::from_iter(in_use.filter_map(|it| it.describe(it.target_only.produced.iter())));
+        if lines.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::new(format!(
+            "nothing is deleted, because a mirror would bring the topic back as a read-only copy of the source's, without \
+             the records that were produced here:\n    {}\n  to roll the migration back, add --recopy\n  to delete or \
+             recreate the topic, first run `highwater mirror create NAME --exclude-topics TOPIC`",
+            lines.join("\n    ")
+        )))
+    }
+
     /// Refuses a deletion while consumers are running.
     pub(in crate::cli) async fn check_consumers(&self, client: &Client) -> Result<(), CliError> {
         let topics =
@@ -137,12 +161,16 @@ impl MirrorLosses {
         let records = (!self.only_copies.is_empty()).then(|| only_copies_text(&self.only_copies));
         self.produced.retain(|it| deleted.contains(&it.name.topic));
         self.lost_retention.retain(|(topic, _)| deleted.contains(topic));
+        self.recopied.retain(|topic| deleted.contains(topic));
+        let has_deleted_copy = self.saved_offsets.iter().any(|topic| deleted.contains(topic));
         records
             .into_iter()
             .chain(produced_warning(&self.produced))
             .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
             .chain(self.lost_retention.into_iter().map(|(_, advice)| advice))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
+            .chain(recopy_warning(&self.recopied))
+            .chain(has_deleted_copy.then(|| UNKNOWN_CONSUMERS.to_owned()))
             .collect()
     }
 }
@@ -252,6 +280,16 @@ async fn writable_partitions(
         Some(WritablePartition { name: name.clone(), is_readable, target_only })
     });
     compared.collect()
+}
+
+fn recopy_warning(topics: &SortedSet<String>) -> Option<String> {
+    (!topics.is_empty()).then(|| {
+        format!(
+            "a mirror copies these topics from the source again, and they are then read-only: {}\n  `highwater mirror \
+             create NAME --exclude-topics TOPIC` before a deletion prevents that",
+            format_name_list(&Vec::from_iter(topics))
+        )
+    })
 }
 
 fn produced_warning(partitions: &[WritablePartition]) -> Option<String> {

@@ -9,6 +9,7 @@ mod harness;
 mod leftovers;
 mod producer_blocks;
 mod promotion;
+mod rehearsals;
 mod second_attempts;
 mod stale_offsets;
 mod stopped_partitions;

@@ -1,0 +1,74 @@
+//! Remembers the topic settings that the target controlled in a deleted copy, and that a new copy does not get from
+//! the source. The mirror does not restore them, because a trial's values, such as a short retention, could delete
+//! records. `promote` asks for a decision instead.
+
+use crate::decision::Decision;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::plan::source_record;
+use crate::rollback::source_and_name;
+use crate::settings::TargetTopic;
+use highwater_core::config::ConfigMap;
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::{
+    ConfigResource, CopiedRule, MetadataImage, Record, SettingRule, SourceRecord,
+};
+use highwater_core::text::shell_quote;
+
+fn setting_record(cluster_id: &str, topic: &str, (name, value): (&str, &str), is_present: bool) -> Record {
+    let rule = CopiedRule::SavedSetting(topic.to_owned(), name.to_owned(), value.to_owned());
+    source_record(SourceRecord::Rule(cluster_id.to_owned(), rule, is_present))
+}
+
+/// Plans to save the settings of `topics`, which are about to be deleted. A setting that an earlier deletion has
+/// saved stays, unless the topic has another value for it.
+pub fn save(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
+    let mut records = Vec::new();
+    for &id in topics {
+        let Some((cluster_id, topic)) = source_and_name(image, id) else { continue };
+        let mut own = image.config(&ConfigResource::Topic(id)).clone();
+        own.retain(|name, _| may_be_own_setting(image, id, name));
+        let saved = image.mirrors().history().saved_settings(&cluster_id, &topic);
+        let replaced = saved.into_iter().filter(|(name, _)| own.contains_key(*name));
+        records.extend(replaced.map(|setting| setting_record(&cluster_id, &topic, setting, false)));
+        records
+            .extend(own.iter().map(|(name, value)| setting_record(&cluster_id, &topic, (name, value), true)));
+    }
+    records
+}
+
+/// The options of a deleted mirror are unknown, so any setting of its topics may have been excluded. A replication
+/// throttle belongs to a reassignment, and ends with the topic.
+fn may_be_own_setting(image: &MetadataImage, id: TopicId, name: &str) -> bool {
+    let mirrors = image.mirrors();
+    let is_following = mirrors.topic(id).is_some_and(|copy| {
+        let has_local_retention = mirrors.get(&copy.mirror).is_some_and(|it| it.has_local_retention);
+        SettingRule::for_setting(name, has_local_retention, &mirrors.options(&copy.mirror))
+            == SettingRule::Follows
+    });
+    !is_following && !name.ends_with(".throttled.replicas")
+}
+
+/// Plans to drop the saved settings of `topic`, for the batch that makes it writable.
+pub(crate) fn discard(image: &MetadataImage, cluster_id: &str, topic: &str) -> Vec<Record> {
+    let saved = image.mirrors().history().saved_settings(cluster_id, topic);
+    saved.into_iter().map(|setting| setting_record(cluster_id, topic, setting, false)).collect()
+}
+
+/// Asks for a decision about the `saved` settings that the copy `topic` lacks, given its explicit `settings`.
+pub(crate) fn finding(
+    target: &TargetTopic<'_>,
+    topic: &str,
+    settings: &ConfigMap,
+    saved: &[(&str, &str)],
+) -> Option<MirrorFinding> {
+    let lost = saved.iter().filter(|(name, value)| target.has_lost_setting(settings, name, value));
+    let flags =
+        String::from_iter(lost.map(|(name, value)| format!(" --config {name}={}", shell_quote(value))));
+    (!flags.is_empty()).then(|| {
+        let text = format!(
+            "a deleted copy had settings that do not come from the source, and this copy lacks them. Unless they were \
+             a trial's, run `highwater topic alter TOPIC{flags}` here."
+        );
+        MirrorFinding::for_topic(FindingVerdict::Note, topic, text).needing(Decision::Settings)
+    })
+}

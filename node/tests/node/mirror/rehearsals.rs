@@ -1,0 +1,112 @@
+//! What a rehearsal leaves in the target must not pass into the next attempt without the operator's decision.
+
+use super::harness::{eventually, start_broker, with_pair};
+use super::waves::{commit, committed, create_orders};
+
+#[test]
+fn a_group_that_stopped_within_a_copy_needs_a_decision() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 6);
+        new.assert_output("mirror promote old", 1, "--accept offsets");
+        commit(new, 10);
+        new.run_ok("mirror promote old --dry-run");
+        new.run_ok("mirror attach old billing --execute");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        commit(new, 10);
+        new.assert_output("mirror promote old", 1, "--accept offsets");
+    });
+}
+
+#[test]
+fn saved_offsets_that_equal_the_sources_follow_the_source() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 4);
+        new.mirror(old);
+        commit(new, 4);
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        commit(old, 8);
+        eventually("8", || committed(new).to_string());
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn a_topic_that_is_already_writable_needs_a_decision() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders prices");
+        new.mirror(old);
+        new.run_ok("mirror promote old prices");
+        new.assert_output("mirror promote old", 1, "--accept promoted");
+        new.assert_output("mirror promote old orders prices", 1, "--accept promoted");
+        new.run_ok("mirror promote old orders --dry-run");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "--accept promoted");
+        new.run_ok("mirror promote old --accept promoted");
+        new.assert_output("mirror promote old", 0, "already promoted");
+        new.assert_output("mirror create old --wait", 1, "copies no records");
+    });
+}
+
+#[test]
+fn a_topic_in_use_is_copied_again_only_on_request() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders prices");
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.produce("orders", 0..3);
+        new.produce("prices", 0..3);
+        new.assert_output("topic delete orders", 1, "add --recopy");
+        new.assert_output("topic delete orders --recopy", 0, "It is unknown whether a disconnected consumer");
+        new.run_ok("mirror create old --exclude-topics prices --wait");
+        new.run_ok("topic delete prices");
+        new.run_ok("mirror create old --wait");
+        let topics = new.run_ok("topic list");
+        assert!(topics.contains("orders") && !topics.contains("prices"), "{topics}");
+    });
+}
+
+#[test]
+fn the_own_settings_of_a_deleted_copy_need_a_decision() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders");
+        let create =
+            format!("mirror create old --from {} --exclude-settings retention.ms --wait", old.address);
+        let alter = "topic alter orders --config retention.ms=-1";
+        new.run_ok(&create);
+        new.run_ok(alter);
+        for deletion in ["topic delete orders", "mirror delete old --delete-topics --execute"] {
+            new.run_ok(deletion);
+            new.run_ok(&create);
+            let refusal = new.assert_output("mirror promote old", 1, "--accept settings");
+            assert!(refusal.contains("--config retention.ms=-1"), "{refusal}");
+        }
+        new.run_ok(alter);
+        new.run_ok("mirror promote old");
+        new.run_ok("topic delete orders");
+        new.run_ok(&create);
+        new.run_ok("mirror promote old --accept settings");
+        new.run_ok("topic delete orders");
+        new.run_ok(&create);
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn a_group_setting_from_before_a_rollback_needs_a_decision() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("group alter billing --config consumer.session.timeout.ms=50000");
+        new.run_ok("mirror promote old");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "group alter billing --unset consumer.session.timeout.ms");
+        new.run_ok("group alter billing --unset consumer.session.timeout.ms");
+        new.run_ok("mirror promote old");
+    });
+}
