@@ -241,11 +241,13 @@ async fn plan_evacuation(
             format!("topics with that many replicas: {}", format_name_list(&topics)),
         )
     })?;
-    Ok(placement.with_ongoing(moves, &evacuated))
+    let moves = placement.with_ongoing(moves, &evacuated);
+    moving::check_no_empty_leader(client, placement, &moves).await?;
+    Ok(moves)
 }
 
 /// Marks `node` as drained, and then repeats [`plan_evacuation`]. Of two concurrent decommissions, at least one then sees
-/// the other's mark, so they cannot each count on the other's node. Removes its own mark if too few nodes remain.
+/// the other's mark, so they cannot each count on the other's node. Removes its own mark if the plan fails.
 async fn drain_and_plan_again(
     client: &Client,
     node: i32,
@@ -288,7 +290,6 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
         note(warning);
     }
     let moves = plan_evacuation(client, node, &mut placement, &assigned).await?;
-    moving::check_no_empty_leader(client, &placement, &moves).await?;
     let done = Decommissioned {
         node,
         partitions: moves.len(),
@@ -306,6 +307,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
         return Ok(done);
     }
     let moves = drain_and_plan_again(client, node, &mut placement, &assigned).await?;
+    let done = Decommissioned { partitions: moves.len(), ..done };
     let incomplete = |error| {
         after_applying(error, [format!("node {node} is drained, until `highwater cluster undrain {node}`")])
     };
