@@ -139,6 +139,19 @@ impl AddressCheck {
     }
 }
 
+/// Whether a caller at `caller_address` ends the connections of the holder of its id, which have `holder_addresses`.
+///
+/// A node that has really moved gets its new address into the metadata within moments. A holder that remains at an
+/// address that is not `known` is a copy that took the id while the original was restarting.
+pub fn must_displace(
+    caller_address: &PeerAddress,
+    holder_addresses: &[Option<&PeerAddress>],
+    known: &[PeerAddress],
+) -> bool {
+    let is_unknown = |address: &Option<&PeerAddress>| address.is_some_and(|address| !known.contains(address));
+    known.contains(caller_address) && !holder_addresses.is_empty() && holder_addresses.iter().all(is_unknown)
+}
+
 /// Whether a process that was rejected as a duplicate must stop.
 ///
 /// A peer that has just restarted may have admitted the copy first, so the older process never stops. Neither

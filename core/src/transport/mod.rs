@@ -33,7 +33,7 @@ mod pending_requests;
 mod status;
 
 pub use deadline::{ClockReading, RemoteDeadline};
-pub use duplicates::{AddressCheck, IdChallenges, must_yield};
+pub use duplicates::{AddressCheck, IdChallenges, must_displace, must_yield};
 pub use founding::{ClusterCall, FoundedCluster};
 pub use frame::{
     FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, FormatRange, Frame, FrameError,

@@ -286,6 +286,9 @@ impl PeerTable {
         if self.is_full(accepted_max) {
             return Err(HandshakeRejection::Busy);
         }
+        if local.accept(hello, None).is_ok() && self.displace_holder(hello, known) {
+            return Err(HandshakeRejection::Busy);
+        }
         let validated = local.accept(hello, self.connected_identity(hello.from.id).as_ref());
         if matches!(validated, Err(HandshakeRejection::IdInUse { .. })) {
             // A caller on another directory may replace a dead holder, so it retries. Once the probe has shown

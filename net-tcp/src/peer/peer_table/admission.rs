@@ -1,10 +1,12 @@
 //! Admits one process for each node id, as [`IdChallenges`](highwater_core::transport::IdChallenges) decides.
 
 use super::{ADDRESSES_MAX, PeerEntry, PeerTable};
+use crate::peer::link::LinkCloseReason;
 use highwater_core::ids::BrokerId;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_core::transport::{
-    HandshakeRejection, Hello, LinkMessage, LocalPeer, PeerAddress, PeerIdentity, TrafficClass,
+    AddressCheck, HandshakeRejection, Hello, LinkMessage, LocalPeer, PeerAddress, PeerIdentity, TrafficClass,
+    must_displace,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,6 +46,22 @@ impl PeerTable {
             Err(_) => peer.duplicate_rejected_at = Some(Instant::now()),
         }
         decision
+    }
+
+    /// Closes the connections of the process that holds the id of `hello`'s sender, if [`must_displace`] says so. Returns
+    /// whether it has done that. The sender is admitted at a later attempt, once those connections have ended.
+    pub(super) fn displace_holder(&mut self, hello: &Hello, known: &[PeerAddress]) -> bool {
+        let Some(peer) = self.peers.get_mut(&hello.from.id) else { return false };
+        let Some(caller_address) = &hello.address else { return false };
+        let is_holder = peer.links.iter().any(|link| link.peer == hello.from);
+        let holder_addresses = Vec::from_iter(peer.links.iter().map(|link| link.address.as_ref()));
+        if is_holder || !must_displace(caller_address, &holder_addresses, known) {
+            return false;
+        }
+        peer.links.iter().for_each(|link| link.queue.close(LinkCloseReason::Superseded));
+        // The displaced process must now wait for a dial to the known addresses, like any other newcomer.
+        peer.address_check = AddressCheck::default();
+        true
     }
 
     /// Whether `caller` at `address` must wait until the `known` addresses of its node have been dialed. If the id

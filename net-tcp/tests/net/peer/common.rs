@@ -32,7 +32,7 @@ pub enum PeerEvent {
     Link(BrokerId, LinkEvent),
 }
 
-struct EventRecorder(mpsc::UnboundedSender<PeerEvent>, Option<PeerAddress>);
+struct EventRecorder(mpsc::UnboundedSender<PeerEvent>, Vec<PeerAddress>);
 
 impl PeerHandler for EventRecorder {
     fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame) {
@@ -40,7 +40,7 @@ impl PeerHandler for EventRecorder {
     }
 
     fn known_addresses(&self, _peer: BrokerId) -> Vec<PeerAddress> {
-        self.1.iter().cloned().collect()
+        self.1.clone()
     }
 
     fn on_link_event(&self, peer: BrokerId, link: LinkEvent) {
@@ -67,8 +67,8 @@ pub struct TestNodeConfig {
     pub cluster_id: Option<&'static str>,
     pub incarnation: u8,
     pub directory: u8,
-    /// The configured address of the node's peer.
-    pub known_address: Option<PeerAddress>,
+    /// The configured addresses of the node's peer.
+    pub known_addresses: Vec<PeerAddress>,
     pub options: PeerOptions,
 }
 
@@ -83,7 +83,7 @@ pub fn node_config(id: i32) -> TestNodeConfig {
         cluster_id: Some("cluster"),
         incarnation: 1,
         directory: id as u8,
-        known_address: None,
+        known_addresses: Vec::new(),
         options,
     }
 }
@@ -111,7 +111,7 @@ impl TestNodeConfig {
     /// Starts the node with the given dialer and listener. `bound` is the listener's address.
     pub fn start_on<D: Dial, L: Listen>(self, dial: D, listener: L, bound: SocketAddr) -> TestNode {
         let (sender, events) = mpsc::unbounded_channel();
-        let recorder = Arc::new(EventRecorder(sender, self.known_address.clone()));
+        let recorder = Arc::new(EventRecorder(sender, self.known_addresses.clone()));
         let counters = Arc::new(PeerCounters::default());
         let identity = self.identity();
         let address = PeerAddress { host: bound.ip().to_string(), port: bound.port() };

@@ -1,6 +1,6 @@
 //! Tests the handshake's checks of cluster ids, node ids, directory ids and frame formats.
 
-use super::common::{MemoryNet, RawPeer, TestNodeConfig, connected_pair, frame, node_config};
+use super::common::{MemoryNet, RawPeer, TestNode, TestNodeConfig, connected_pair, frame, node_config};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     FORMATS, FormatRange, HandshakeRejection, Hello, HelloReply, LinkEvent, LinkMessage, LocalPeer,
@@ -119,7 +119,7 @@ async fn new_incarnation_is_admitted_once_the_previous_one_has_disconnected() {
 #[tokio::test]
 async fn new_address_is_accepted_only_once_the_known_address_is_vacant() {
     let mut two = node_config(2).start().await;
-    let one = TestNodeConfig { known_address: Some(two.address.clone()), ..node_config(1) }.start().await;
+    let one = TestNodeConfig { known_addresses: vec![two.address.clone()], ..node_config(1) }.start().await;
     let mut copy = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
     copy.add_peer(&one);
     copy.wait_for_link_event(one.id, LinkEvent::Up).await;
@@ -132,27 +132,42 @@ async fn new_address_is_accepted_only_once_the_known_address_is_vacant() {
     one.wait_for_counters("the node has moved", |counts| counts.links_accepted >= 2).await;
 }
 
-#[tokio::test]
-async fn process_at_the_known_address_is_not_told_to_stop() {
-    let net = MemoryNet::default();
-    let address = Some(PeerAddress { host: "10.0.0.1".to_owned(), port: 2 });
+/// Lets `holder` take the id of node 2, and returns node 1's final reply to a second process at a known address.
+/// Node 1 also knows `other_addresses` for node 2.
+async fn reply_to_process_at_known_address(holder: &TestNode, other_addresses: &[PeerAddress]) -> HelloReply {
+    let address = PeerAddress { host: "10.0.0.1".to_owned(), port: 2 };
+    let known_addresses = [std::slice::from_ref(&address), other_addresses].concat();
     let listener = TcpListen::bind(([127, 0, 0, 1], 0).into(), SocketOptions::default()).await.unwrap();
     let bound = listener.local_addr().unwrap();
-    // Node 1 dials an empty in-memory network, so the known address is vacant.
-    let mut one =
-        TestNodeConfig { known_address: address.clone(), ..node_config(1) }.start_on(net, listener, bound);
-    one.transport.set_address(BrokerId(2), address.clone());
-    let copy = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
-    copy.add_peer(&one);
+    // Node 1 dials an empty in-memory network, so the known addresses are vacant.
+    let config = TestNodeConfig { known_addresses, ..node_config(1) };
+    let mut one = config.start_on(MemoryNet::default(), listener, bound);
+    one.transport.set_address(BrokerId(2), Some(address.clone()));
+    holder.add_peer(&one);
     for _ in TrafficClass::ALL {
-        one.wait_for_link_event(copy.id, LinkEvent::Up).await;
+        one.wait_for_link_event(holder.id, LinkEvent::Up).await;
     }
-    let hello = Hello { address, ..hello_with_formats(FORMATS, one.id) };
-    let mut reply = HelloReply::Rejected(HandshakeRejection::Busy);
-    while reply == HelloReply::Rejected(HandshakeRejection::Busy) {
-        reply = RawPeer::handshake_with(&one, &hello).await.1;
+    let hello = Hello { address: Some(address), ..hello_with_formats(FORMATS, one.id) };
+    loop {
+        let reply = RawPeer::handshake_with(&one, &hello).await.1;
+        if reply != HelloReply::Rejected(HandshakeRejection::Busy) {
+            return reply;
+        }
     }
+}
+
+#[tokio::test]
+async fn process_at_the_known_address_is_not_told_to_stop() {
+    let holder = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
+    let reply = reply_to_process_at_known_address(&holder, std::slice::from_ref(&holder.address)).await;
     assert!(matches!(reply, HelloReply::Rejected(HandshakeRejection::IdInUse { .. })), "{reply:?}");
+}
+
+#[tokio::test]
+async fn process_at_the_known_address_displaces_a_holder_at_an_unknown_address() {
+    let holder = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
+    let reply = reply_to_process_at_known_address(&holder, &[]).await;
+    assert!(matches!(reply, HelloReply::Accepted { .. }), "{reply:?}");
 }
 
 #[tokio::test]
@@ -161,7 +176,8 @@ async fn nodes_that_know_each_other_under_other_names_connect() {
     let nodes = [(1, 2), (2, 1)].map(|(id, other): (u16, u16)| {
         let (listener, bound) = net.listen(id);
         let alias = Some(PeerAddress { host: "alias".to_owned(), port: other });
-        let config = TestNodeConfig { known_address: alias.clone(), ..node_config(id.into()) };
+        let config =
+            TestNodeConfig { known_addresses: Vec::from_iter(alias.clone()), ..node_config(id.into()) };
         let node = config.start_on(net.clone(), listener, bound);
         node.transport.set_address(BrokerId(other.into()), alias);
         node
