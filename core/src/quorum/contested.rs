@@ -16,12 +16,14 @@
 use super::Quorum;
 use super::exchange::{QuorumEffect, QuorumEvent};
 use super::message::{FetchOutcome, FetchReply, QuorumMessage};
+use super::moved_voters::AddressListing;
 use super::superseding::{are_of_one_quorum, has_recovery_between};
 use super::voters::ReplicaKey;
 use crate::guard;
-use crate::ids::{BrokerId, LeaderEpoch, Offset};
+use crate::ids::{BrokerId, LeaderEpoch};
 use crate::machine::Outbox;
 use crate::time::{Instant, Now};
+use std::time::Duration;
 
 /// A recovered quorum that a peer has announced while this replica's own quorum may still work.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +51,8 @@ pub enum OtherQuorumKind {
     Original,
     /// The other quorum was recovered from the local one, and its node has an address that the local node does not expect.
     Unlisted,
+    /// The voters of the other quorum have the ids of the local voters, but addresses that the local node does not expect.
+    Moved,
 }
 
 impl OtherQuorum {
@@ -64,6 +68,9 @@ impl OtherQuorum {
             }
             OtherQuorumKind::Unlisted => {
                 "belongs to a recovered quorum at an unknown address, and is ignored"
+            }
+            OtherQuorumKind::Moved => {
+                "runs at an unknown address, and is ignored until a voter at a known address confirms its quorum"
             }
         }
     }
@@ -82,6 +89,10 @@ impl OtherQuorum {
                 "If it runs on a copy of a disk, stop it. If it is the survivor of your recovery, restart the other nodes with \
                  its current address in --initial-controllers"
             }
+            OtherQuorumKind::Moved => {
+                "If it runs on a copy of a disk, stop it, and start the original voters. If the voters have moved, restart the \
+                 node that reports this with their new addresses in --initial-controllers"
+            }
         }
     }
 }
@@ -90,15 +101,6 @@ impl Quorum {
     /// Records that an earlier process has refused the recovered quorum of `epoch`.
     pub const fn restore_refused_recovery(&mut self, epoch: LeaderEpoch) {
         self.refused_recovery = Some(epoch);
-    }
-
-    /// Records whether `peer` listens at an address that this node's settings or metadata name.
-    pub fn set_peer_listed(&mut self, peer: BrokerId, is_listed: bool) {
-        if is_listed {
-            self.unlisted_peers.remove(&peer);
-        } else {
-            self.unlisted_peers.insert(peer);
-        }
     }
 
     /// Returns the last node that has shown itself in another quorum, until it joins this one or its connection ends.
@@ -131,8 +133,7 @@ impl Quorum {
         let is_refused = self.has_refused_recovery(epoch);
         // Wiped or rolled-back controllers work, too, but a recovery from a node that has refused them repairs them.
         let is_contested = self.may_have_working_quorum(now) && !self.forked_replicas.contains(&from);
-        // A replica with an empty log has nothing to lose.
-        let is_unlisted = self.unlisted_peers.contains(&from.id) && self.log.end > Offset::ZERO;
+        let is_unlisted = self.address_listing(from.id) != AddressListing::Listed;
         if guard!(QuorumRecoveryUncontested, !is_refused && !is_contested && !is_unlisted) {
             self.other_quorum = None;
             return false;
@@ -177,8 +178,12 @@ impl Quorum {
 
     /// Whether this replica has had a leader so recently that the voters may only be electing the next one.
     fn may_have_working_quorum(&self, now: Now) -> bool {
-        let failover_time_max = self.config.fetch_timeout + self.config.election_timeout * 3;
-        self.has_known_leader && self.staleness(now.mono) < failover_time_max
+        self.has_known_leader && self.staleness(now.mono) < self.failover_time_max()
+    }
+
+    /// Returns the time within which working voters replace a failed leader.
+    pub(super) fn failover_time_max(&self) -> Duration {
+        self.config.fetch_timeout + self.config.election_timeout * 3
     }
 
     fn has_refused_recovery(&self, epoch: LeaderEpoch) -> bool {

@@ -47,6 +47,7 @@ mod leader;
 mod lineage;
 mod log;
 mod message;
+mod moved_voters;
 mod random;
 mod reconfiguration;
 pub mod recovery_source;
@@ -73,6 +74,7 @@ pub use message::{
     BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, MESSAGE_VERSION, QuorumMessage,
     SnapshotChunk, SnapshotFetch, SnapshotId, VoteReply, VoteRequest,
 };
+pub use moved_voters::AddressListing;
 pub use rollback::PostponedElection;
 pub use scan::{QuorumLogScan, QuorumLogScanError};
 pub use superseding::{recovery_epoch, recovery_slot};
@@ -170,8 +172,10 @@ pub struct Quorum {
     /// An epoch of the recovered quorum that this replica has refused, in this process or an earlier one.
     refused_recovery: Option<LeaderEpoch>,
     other_quorum: Option<OtherQuorum>,
-    /// The peers that listen at an address that neither the settings nor the metadata name.
-    unlisted_peers: SortedSet<BrokerId>,
+    /// The listing of each peer's address, as of the peer's last message.
+    address_listings: SortedMap<BrokerId, AddressListing>,
+    /// The last leader that this replica has voted for, or that a peer at an expected address has named.
+    witnessed_leader: Option<moved_voters::LeaderClaim>,
     /// The random number that this process writes into the first batch of its terms.
     term_nonce: u64,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
@@ -255,7 +259,8 @@ impl Quorum {
             deferred_recovery: None,
             refused_recovery: None,
             other_quorum: None,
-            unlisted_peers: SortedSet::new(),
+            address_listings: SortedMap::new(),
+            witnessed_leader: None,
             term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),
@@ -518,6 +523,7 @@ impl Quorum {
         self.settle_deferred_recovery(now, out);
         if from.id == self.local_key.id
             || self.reject_if_rival(now, from.id, &message, out)
+            || self.reject_if_unwitnessed(now, from, &message, out)
             || self.reject_if_contested(now, from, &message, out)
         {
             return;

@@ -246,6 +246,10 @@ pub trait PeerHandler: Send + Sync {
         let _ = (peer, from);
     }
 
+    /// Notifies the handler that this node has dialed `address` and has admitted the process `peer`, before any frame of
+    /// that connection arrives.
+    fn on_peer_dialed(&self, _peer: &PeerIdentity, _address: &PeerAddress) {}
+
     /// Notifies the handler that the node at the address of `peer` belongs to another cluster, `cluster_id`.
     /// The default implementation ignores it.
     fn on_foreign_cluster(&self, peer: BrokerId, cluster_id: &str) {

@@ -208,7 +208,12 @@ impl<D: Dial> TransportContext<D> {
         let known = self.known_addresses(target.peer);
         let validated = self.peer_table.lock().accept_reply(&local, target, class, &reply, attempt, &known);
         match validated {
-            Ok(accepted) => Ok((stream, accepted)),
+            Ok(accepted) => {
+                if let Some(handler) = self.handler.upgrade() {
+                    handler.on_peer_dialed(&accepted.peer, &attempt.address);
+                }
+                Ok((stream, accepted))
+            }
             Err((rejection, by_peer)) => {
                 self.counters.hellos_refused.fetch_add(1, Relaxed);
                 if by_peer {

@@ -4,6 +4,7 @@ mod broker;
 mod cli_commands;
 mod cluster;
 mod deploy;
+mod directories;
 mod docs;
 mod drills;
 mod http;

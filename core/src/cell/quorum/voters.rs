@@ -3,6 +3,7 @@
 use super::{QuorumCell, QuorumStepOutput};
 use crate::ids::{BrokerId, Token};
 use crate::machine::Machine;
+use crate::quorum::AddressListing;
 use crate::quorum::{QuorumEffect, QuorumInput, QuorumMessage, ReplicaKey, VoterChangeError};
 use crate::time::{Instant, Now};
 use crate::voters::{
@@ -30,9 +31,9 @@ impl<T, V> QuorumCell<T, V> {
         }
     }
 
-    /// See [`Quorum::set_peer_listed`](crate::quorum::Quorum::set_peer_listed).
-    pub fn set_peer_listed(&mut self, peer: BrokerId, is_listed: bool) {
-        self.quorum.set_peer_listed(peer, is_listed);
+    /// See [`Quorum::set_address_listing`](crate::quorum::Quorum::set_address_listing).
+    pub fn set_address_listing(&mut self, peer: BrokerId, listing: AddressListing) {
+        self.quorum.set_address_listing(peer, listing);
     }
 
     /// Returns the change of voters that is in progress or proposed, if this node is the active controller.

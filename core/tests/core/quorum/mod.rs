@@ -9,6 +9,8 @@ pub(crate) mod elections;
 pub(crate) mod fencing;
 #[cfg(not(sim))]
 mod interleavings;
+#[cfg(not(sim))]
+mod moved_voters;
 pub(crate) mod recovery;
 pub(crate) mod replication;
 pub(crate) mod voters;

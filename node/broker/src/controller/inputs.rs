@@ -33,11 +33,11 @@ impl FrameHandler for ControllerCell {
         };
         self.locate_unknown_leader(from.id, &message);
         let payload = concat_payload(frame.payload);
+        let listing = self.shell.peers.address_listing(from);
         let from = ReplicaKey { id: from.id, directory_id: DirectoryId(from.directory_id) };
         let is_reachable = self.is_active().then(|| self.shell.peers.is_reachable(from.id));
-        let is_listed = self.shell.peers.has_listed_address(from.id);
         self.run_step(|state, now| {
-            state.cell.set_peer_listed(from.id, is_listed);
+            state.cell.set_address_listing(from.id, listing);
             if let Some(is_reachable) = is_reachable {
                 state.cell.set_peer_reachable(from.id, is_reachable);
             }

@@ -18,15 +18,18 @@
 mod alone;
 pub mod calls;
 mod clocks;
+mod known_addresses;
 mod network;
 
 pub use alone::alone;
+pub(crate) use known_addresses::KnownAddresses;
 pub use network::{over, over_with};
 
 use crate::runtime::clock::Clock;
 use clocks::ClockSkewMonitor;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::BrokerRegistration;
+use highwater_core::quorum::AddressListing;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::time::{Instant, Timestamp};
@@ -107,23 +110,6 @@ pub type OpenPeers = Box<dyn FnOnce(PeersSetup) -> Arc<dyn PeerTransport> + Send
 /// A function that rebinds the node's peer listener from the port that the operating system assigned to the
 /// given address. It returns an error if it cannot bind that address.
 pub type MoveDoor = Box<dyn FnMut(&PeerAddress) -> std::io::Result<()> + Send>;
-
-/// Where a node expects its peers. A process there takes precedence over one with the same id elsewhere.
-#[derive(Default)]
-pub(crate) struct KnownAddresses {
-    /// The addresses from the static configuration.
-    pub(crate) configured: SortedMap<BrokerId, PeerAddress>,
-    /// The addresses from the metadata.
-    pub(crate) recorded: SortedMap<BrokerId, PeerAddress>,
-    /// The configured addresses of controllers whose ids are unknown.
-    pub(crate) bootstrap_servers: Vec<PeerAddress>,
-}
-
-impl KnownAddresses {
-    fn of_peer(&self, peer: BrokerId) -> impl Iterator<Item = &PeerAddress> {
-        self.configured.get(&peer).into_iter().chain(self.recorded.get(&peer))
-    }
-}
 
 /// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
 /// so that nothing from the first connection is missed.
@@ -324,12 +310,10 @@ impl Peers {
         self.dispatcher.announced_addresses.lock().get(&peer).cloned()
     }
 
-    /// Whether the settings or the metadata name the address of `peer`. A peer that has announced none was dialed at such
-    /// an address.
-    pub(crate) fn has_listed_address(&self, peer: BrokerId) -> bool {
-        let Some(announced) = self.announced_address(peer) else { return true };
-        let known = self.dispatcher.known_addresses.lock();
-        known.of_peer(peer).chain(&known.bootstrap_servers).any(|address| *address == announced)
+    /// Returns whether the settings or the metadata name the address of the process `peer`.
+    pub(crate) fn address_listing(&self, peer: &PeerIdentity) -> AddressListing {
+        let announced = self.announced_address(peer.id);
+        self.dispatcher.known_addresses.lock().listing(peer, announced.as_ref())
     }
 
     /// Returns the id of another cluster whose node responded at a peer's address. Returns `None` if that has
@@ -383,6 +367,10 @@ impl PeerHandler for PeerDispatcher {
     fn on_peer_address(&self, peer: BrokerId, from: &PeerAddress) {
         self.announced_addresses.lock().insert(peer, from.clone());
         self.watchers().for_each(|watcher| watcher.peer_connected(peer, from));
+    }
+
+    fn on_peer_dialed(&self, peer: &PeerIdentity, address: &PeerAddress) {
+        self.known_addresses.lock().record_dial(peer, address);
     }
 
     fn on_foreign_call(&self, call: &ClusterCall) {

@@ -359,6 +359,7 @@ fn open_peers(
         configured: config.initial_controllers.iter().map(|named| (named.id, named.address())).collect(),
         recorded: starting_controller.recorded_peer_addresses().collect(),
         bootstrap_servers: config.bootstrap_servers.clone(),
+        ..KnownAddresses::default()
     };
     let bulk = tokio::runtime::Handle::current();
     Peers::open_with_addresses(open, local, control.clone(), bulk, clock.steady(), random, known)

@@ -2,6 +2,7 @@
 
 use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use super::quorum::{count_voters, run_ok, try_run, wait_for_output};
+use crate::directories::copy_directory;
 use crate::launcher::{self, program};
 use crate::ports::stable_addresses;
 use crate::retry::{Retry, ensure};
@@ -389,8 +390,7 @@ fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_dire
     wait_in_sync(&nodes.each_ref());
     nodes.into_iter().for_each(Broker::kill);
     let snapshot = cluster.root.path().join("snapshot");
-    let copied = std::process::Command::new("cp").arg("-a").args([&cluster.dir(2), &snapshot]).status();
-    assert!(copied.unwrap().success());
+    copy_directory(&cluster.dir(2), &snapshot);
     let majority = cluster.start([2, 3]);
     let original_epoch = quorum_epoch(&majority[1]);
     majority.into_iter().for_each(Broker::kill);
@@ -497,6 +497,28 @@ fn a_node_joins_a_recovery_at_a_new_address_only_if_its_settings_name_that_addre
     two.kill();
     let [two, _three] = cluster.start([2, 3]);
     wait_for_records(&two, "orders", "first\n");
+}
+
+#[test]
+fn a_node_follows_no_copies_of_its_voters_and_admits_the_originals_when_they_return() {
+    let production = ThreeVoters::new();
+    let nodes = production.start([1, 2, 3]);
+    run_ok(&nodes[0], &["topic", "create", "orders", "--partitions", "1"]);
+    write(&nodes[0], "orders", "first");
+    wait_in_sync(&nodes.each_ref());
+    nodes.into_iter().for_each(Broker::kill);
+    let staging = ThreeVoters::new();
+    for id in [1, 2] {
+        copy_directory(&production.dir(id), &staging.dir(id));
+    }
+    let copies = staging.start([1, 2]);
+    run_ok(&copies[0], &["topic", "delete", "orders"]);
+
+    let mut three = production.serve(3).spawn();
+    three.wait_for_log("is ignored until a voter at a known address confirms its quorum");
+    let _originals = production.start([1, 2]);
+    three.wait_ready();
+    wait_for_records(&three, "orders", "first\n");
 }
 
 #[test]

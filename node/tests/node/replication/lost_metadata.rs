@@ -1,9 +1,9 @@
 //! Tests of `highwater cluster strays` on a cluster whose nodes have all lost their metadata.
 
 use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
+use crate::directories::copy_directory;
 use crate::ports::cluster_ports;
 use crate::retry::{Retry, ensure};
-use std::process::Command;
 
 /// Returns a cluster in which node 1 is a dedicated controller, with the commands that start its nodes.
 fn dedicated_cluster() -> (super::Cluster, Vec<Serve>) {
@@ -185,7 +185,7 @@ fn a_broker_refuses_metadata_that_are_older_than_its_logs() {
     cluster.run(&["topic", "create", "orders", "--partitions", "1", "--replication-factor", "1"], "");
     cluster.nodes[1].take().unwrap().stop_cleanly();
     controller.kill();
-    assert!(Command::new("cp").arg("-a").args([&controller_dir, &snapshot]).status().unwrap().success());
+    copy_directory(&controller_dir, &snapshot);
 
     let controller = commands[0].start();
     // Each restart raises the leader epoch.
@@ -229,7 +229,7 @@ fn a_rollback_of_the_last_complete_replica_counts_as_an_unclean_election() {
     cluster.run(&["topic", "create", "single", "--partitions", "1", "--replication-factor", "1"], "");
     cluster.run(&["cluster", "reassign", "single", "--to", "3"], "");
     cluster.nodes[2].take().unwrap().stop_cleanly();
-    assert!(Command::new("cp").arg("-a").args([&broker_dir, &snapshot]).status().unwrap().success());
+    copy_directory(&broker_dir, &snapshot);
     cluster.nodes[2] = Some(commands[2].start());
     cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
     cluster.nodes[1].take().unwrap().stop_cleanly();

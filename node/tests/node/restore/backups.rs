@@ -2,9 +2,9 @@
 
 use super::{Fixture, address, numbers};
 use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
+use crate::directories::copy_directory;
 use crate::launcher::signal;
 use crate::retry::{Retry, ensure};
-use std::path::Path;
 use std::process::Command;
 
 impl Fixture {
@@ -29,10 +29,6 @@ impl Fixture {
             })
         });
     }
-}
-
-pub(super) fn copy_directory(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
 #[test]

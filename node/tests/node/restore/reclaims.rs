@@ -1,8 +1,8 @@
 //! A restore to a point in time follows a cluster's uploads across a reclaim of its store.
 
-use super::backups::copy_directory;
 use super::omissions::{PRODUCE, SAVE_TEN_ORDERS, assert_line, at_now};
 use super::{Fixture, address, numbers};
+use crate::directories::copy_directory;
 
 const RECLAIM: &[&str] = &["backup reclaim --execute --force", "backup now"];
 
