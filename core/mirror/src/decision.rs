@@ -16,14 +16,11 @@ pub enum Decision {
     Gaps,
     /// A copy lacks a topic setting that the operator had given to a deleted copy.
     Settings,
-    /// The command also covers topics that are already writable, and that may be those of a rehearsal.
-    Promoted,
 }
 
 impl Decision {
     /// Every kind.
-    pub const ALL: [Self; 6] =
-        [Self::Acls, Self::Offsets, Self::Schemas, Self::Gaps, Self::Settings, Self::Promoted];
+    pub const ALL: [Self; 5] = [Self::Acls, Self::Offsets, Self::Schemas, Self::Gaps, Self::Settings];
 
     /// Returns the value for `--accept`.
     pub const fn name(self) -> &'static str {
@@ -33,7 +30,6 @@ impl Decision {
             Self::Schemas => "schemas",
             Self::Gaps => "gaps",
             Self::Settings => "settings",
-            Self::Promoted => "promoted",
         }
     }
 

@@ -25,9 +25,6 @@ pub(crate) const RECREATED_AT_SOURCE: &str = "deleted and created again at the s
 /// The end of the finding for a selected topic that belongs to another mirror of the same source.
 pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 
-/// The end of that finding if the other mirror has made the topic writable. It ends with `IN_OTHER_MIRROR`.
-pub(crate) const WRITABLE_IN_OTHER_MIRROR: &str = " has made it writable, and still has it.";
-
 /// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
 pub const RESTORE_PENDING: &str = "gets its offsets from the deleted copy back once this copy has caught up";
 
@@ -228,11 +225,6 @@ impl MirrorFinding {
     /// Whether this finding names selected topics that a deleted mirror has made writable.
     pub fn is_moved_earlier(&self) -> bool {
         self.text == MOVED_EARLIER
-    }
-
-    /// Whether this finding names selected topics that a deleted or existing mirror has made writable.
-    pub(crate) fn is_moved_by_other_mirror(&self) -> bool {
-        self.is_moved_earlier() || self.text.ends_with(WRITABLE_IN_OTHER_MIRROR)
     }
 
     /// Whether this finding says that its mirror has `--standby`.

@@ -3,13 +3,10 @@
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::message::MirrorScope;
-use crate::plan::format_name_list;
-use crate::status::{CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionReports};
+use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
-use highwater_core::sorted::SortedSet;
 use std::time::Duration;
 
 /// How long the source's end offsets must stay unchanged before a promotion makes the mirror topics writable.
@@ -40,35 +37,14 @@ pub struct SourceEnd {
     pub last_stable_offset: Offset,
 }
 
-/// Asks for a decision about a registry `mode` that would keep producers from registering schemas once they have moved.
-pub fn registry_mode_finding(mode: &str) -> MirrorFinding {
-    let sentence = format!(
-        "Only this cluster's schema registry has the mode {mode}, in which producers cannot register schemas. Run \
-         `highwater schema mode --set READWRITE` here."
-    );
-    MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Schemas)
-}
-
-/// Asks for a decision about the writable topics that a command covers besides its copies: the selected ones, or those
-/// that `scope` names. They are not copied any more, and an earlier stage is indistinguishable from a rehearsal.
-pub fn already_writable_finding(status: &MirrorStatus, scope: &MirrorScope) -> Option<MirrorFinding> {
-    let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
-    let mut names = SortedSet::from_iter(writable.map(|topic| topic.name.clone()));
-    if scope.topics.is_empty() {
-        status.retain_selected(&mut names);
-        let moved = status.findings().into_iter().filter(MirrorFinding::is_moved_by_other_mirror);
-        names.extend(moved.flat_map(|finding| finding.topics));
-    }
-    (!names.is_empty() && !status.copies().is_empty()).then(|| {
-        let text = format!(
-            "These topics became writable earlier, get no more records from the source, and keep the records and \
-             settings that they have got here since: {}. If that was a rehearsal, roll them back, starting with \
-             `highwater topic delete TOPIC --dry-run` here. If it was an earlier stage, name only the other topics, as \
-             in `highwater mirror promote {} TOPIC...`.",
-            format_name_list(&Vec::from_iter(names)),
-            status.name
+/// Asks for a decision about a registry `mode` that would keep producers from registering schemas after a failover.
+pub fn registry_mode_finding(image: &MetadataImage, mirror: &str, mode: &str) -> Option<MirrorFinding> {
+    image.mirrors().is_standby(mirror).then(|| {
+        let sentence = format!(
+            "Only this cluster's schema registry has the mode {mode}, in which producers cannot register schemas. Run \
+             `highwater schema mode --set READWRITE` here."
         );
-        MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Promoted)
+        MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Schemas)
     })
 }
 

@@ -465,11 +465,6 @@ impl MirrorsImage {
         self.rules.contains_key(&(name.to_owned(), CopiedRule::Standby))
     }
 
-    /// Whether the named mirror has the marker [`CopiedRule::RepeatedCopy`].
-    pub fn has_repeated_copy(&self, name: &str) -> bool {
-        self.rules.contains_key(&(name.to_owned(), CopiedRule::RepeatedCopy))
-    }
-
     /// Whether any mirror of this source cluster is known to have made a topic writable.
     pub fn has_migrated_from(&self, cluster_id: &str) -> bool {
         self.history.migrated_names(cluster_id).next().is_some()

@@ -368,12 +368,12 @@ async fn run_round(
     if !record_levels(&mirrors.host.image()).is_empty() {
         mirrors.commit(|image| Ok((record_levels(image), ()))).await.map_err(|error| error.message)?;
     }
-    publish_report(run, report, started_at);
+    publish_report(mirrors, run, report, started_at);
     Ok(())
 }
 
 /// Makes the outcome of the full copy that began at `started_at` available to the mirror's commands.
-fn publish_report(run: &MirrorRun, report: SchemaReport, started_at: Instant) {
+fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport, started_at: Instant) {
     let SchemaReport {
         mut conflicts,
         newer_versions,
@@ -394,6 +394,8 @@ fn publish_report(run: &MirrorRun, report: SchemaReport, started_at: Instant) {
             description: format!("{more} more subjects are not copied."),
         });
     }
+    let mode_finding =
+        restrictive_mode.and_then(|mode| registry_mode_finding(&mirrors.host.image(), &run.name, &mode));
     let mut state = run.schemas.state.lock();
     for conflict in conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)) {
         tracing::warn!(mirror = run.name, "{}", conflict.description);
@@ -403,7 +405,7 @@ fn publish_report(run: &MirrorRun, report: SchemaReport, started_at: Instant) {
     state.decisions.extend(level_differences.iter().map(LevelDifference::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
     state.decisions.extend(deleted_subjects_finding(&deleted_subjects));
-    state.decisions.extend(restrictive_mode.as_deref().map(registry_mode_finding));
+    state.decisions.extend(mode_finding);
     state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
     state.notes = staged_deletions.findings();
     state.deviations = deviations;

@@ -15,7 +15,6 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
-use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
@@ -445,7 +444,7 @@ impl<'a> TargetOffsets<'a> {
             && (!has_members || activity.presence != SourcePresence::None)
             && let Some(note) = self.trial_note(pair)
         {
-            if self.is_drained(pair) { activity.presence.mark(note) } else { note.needing(Decision::Offsets) }
+            activity.presence.mark(note)
         } else {
             return;
         };
@@ -453,20 +452,6 @@ impl<'a> TargetOffsets<'a> {
             .unsettled_groups
             .extend((finding.verdict == FindingVerdict::Differs).then(|| group.id.clone()));
         comparison.findings.push(finding);
-    }
-
-    /// Whether a group has read the entire copy, as one does that was stopped for the cutover. Such a group passes as
-    /// moved, unless an earlier copy was deleted: the target is then known to serve for rehearsals.
-    fn is_drained(&self, pair: &GroupTopicOffsets<'_>) -> bool {
-        let has_read_all = |&partition: &PartitionIndex| {
-            let report = self.reports.get(&TopicPartition { topic_id: pair.topic_id, partition });
-            let offset = pair.target.offsets.get(&partition).map(|(offset, _)| *offset);
-            // A consumer's last commit precedes the marker of the last transaction, which takes one offset.
-            report.is_some_and(|it| it.end <= offset.map_or(it.start, |offset| offset.plus(1).max(it.start)))
-        };
-        let topic = self.image.topic_by_id(pair.topic_id);
-        !self.image.mirrors().has_repeated_copy(self.mirror)
-            && topic.is_some_and(|topic| topic.partitions.iter().map(|(index, _)| index).all(has_read_all))
     }
 
     /// Returns the note for a group that has read a copy, and has no offsets in that topic at the source. New consumers

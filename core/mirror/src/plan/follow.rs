@@ -8,7 +8,7 @@ use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
     DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, NAME_TAKEN,
     RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, STANDBY_SUSPENDED,
-    WRITABLE_IN_OTHER_MIRROR, merge_findings,
+    merge_findings,
 };
 use crate::ownership::TargetTopics;
 use crate::saved_settings;
@@ -299,12 +299,10 @@ impl SyncDraft<'_> {
             Some((&mirror_topic.mirror, self.image().mirrors().get(&mirror_topic.mirror)?))
         });
         if let Some((other, _)) = mirror.filter(|(_, other)| other.cluster_id == self.mirror.cluster_id) {
-            let is_writable = mirror_topic.is_some_and(|it| it.phase.is_writable());
-            let state = if is_writable { WRITABLE_IN_OTHER_MIRROR } else { IN_OTHER_MIRROR };
             return self.add_topic_finding(
                 FindingVerdict::Excluded,
                 name,
-                format!("the mirror {other}{state}"),
+                format!("the mirror {other}{IN_OTHER_MIRROR}"),
             );
         }
         let promoted = CopiedRule::Promoted(topic.id);

@@ -15,8 +15,7 @@ use highwater_mirror::finding::{
 };
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::promotion::already_writable_finding;
-use highwater_mirror::selection::{MirrorSelection, TopicDecision};
+use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -212,8 +211,8 @@ async fn wait_for_copy(
     if status.topics.is_empty() {
         check_empty_mirror(&scope.mirror, &found)?;
     }
+    found.extend(findings::already_writable_note(&status));
     let is_standby = escalate_for_standby(&mut found, &status.copies());
-    found.extend(already_writable_finding(&status, scope));
     let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);
     if is_standby && !differences.is_empty() {
         return Err(CliError::new(format!(
@@ -221,7 +220,6 @@ async fn wait_for_copy(
             findings::section("differences", &differences).trim_end()
         )));
     }
-    check_has_copies(selection, &status)?;
     differences.retain(|difference| !reported.contains(difference));
     let differences = findings::section("differences", &differences);
     found.sort_by_key(|finding| finding.decision().is_none());
@@ -284,21 +282,6 @@ fn check_selected_topics(selection: &MirrorSelection, status: &MirrorStatus) -> 
     Err(CliError::new(format!(
         "the mirror exists, but does not copy every topic that --topics selects\n  {}",
         reasons.join("\n  ")
-    )))
-}
-
-/// Fails if the selected topics are all writable, because the mirror then copies none of the source's later records.
-fn check_has_copies(selection: &MirrorSelection, status: &MirrorStatus) -> Result<(), CliError> {
-    let mut topics = Vec::from_iter(status.topics.iter().map(|topic| &topic.name));
-    topics.retain(|name| selection.decide_topic(name, false) == TopicDecision::Copied);
-    if topics.is_empty() || !status.copies().is_empty() {
-        return Ok(());
-    }
-    Err(CliError::new(format!(
-        "the mirror exists, but copies no records, because all of its topics are already writable: {}\n  if that was a \
-         rehearsal, roll them back, starting with `highwater topic delete TOPIC --dry-run` here\n  otherwise, select \
-         other --topics, or omit --wait",
-        format_name_list(&topics)
     )))
 }
 

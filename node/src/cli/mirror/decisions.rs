@@ -6,8 +6,6 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::decision::Decision;
 use highwater_mirror::finding::MirrorFinding;
-use highwater_mirror::message::MirrorScope;
-use highwater_mirror::promotion::already_writable_finding;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 
@@ -40,13 +38,8 @@ impl AcceptArgs {
     }
 
     /// Appends the open decisions to `error`, so that the operator learns of them before the next attempt.
-    pub(super) fn with_open_decisions(
-        &self,
-        error: CliError,
-        status: &MirrorStatus,
-        scope: &MirrorScope,
-    ) -> CliError {
-        let undecided = self.undecided(status, &findings_in_scope(status, scope));
+    pub(super) fn with_open_decisions(&self, error: CliError, status: &MirrorStatus) -> CliError {
+        let undecided = self.undecided(status, &status.findings());
         if undecided.is_empty() {
             error
         } else {
@@ -55,8 +48,8 @@ impl AcceptArgs {
     }
 
     /// Refuses to promote the topics of `status` while a decision is open.
-    pub(super) fn check(&self, status: &MirrorStatus, scope: &MirrorScope) -> Result<(), CliError> {
-        let findings = findings_in_scope(status, scope);
+    pub(super) fn check(&self, status: &MirrorStatus) -> Result<(), CliError> {
+        let findings = status.findings();
         let undecided = self.undecided(status, &findings);
         if undecided.is_empty() {
             return Ok(());
@@ -66,7 +59,9 @@ impl AcceptArgs {
         let blocking = findings
             .iter()
             .filter(|finding| finding.verdict.blocks_promotion() && finding.decision().is_none())
-            .filter_map(|finding| finding.restricted_to(|name| scope.includes(name)));
+            .filter_map(|finding| {
+                finding.restricted_to(|name| status.topics.iter().any(|it| it.name == name))
+            });
         let blocking = Vec::from_iter(blocking.map(|it| it.to_string()));
         let advice = if blocking.is_empty() {
             "resolve each of these"
@@ -79,11 +74,6 @@ impl AcceptArgs {
             list(&undecided)
         )))
     }
-}
-
-/// Returns the controller's findings, and the one that depends on which topics the command names.
-fn findings_in_scope(status: &MirrorStatus, scope: &MirrorScope) -> Vec<MirrorFinding> {
-    status.findings().into_iter().chain(already_writable_finding(status, scope)).collect()
 }
 
 /// Lists all of `undecided`, because `--accept` applies to all.

@@ -3,6 +3,7 @@
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::plan::format_name_list;
+use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use serde::Serialize;
 
@@ -60,6 +61,21 @@ pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
          copy a topic again after a rollback, first run `highwater topic delete TOPIC --dry-run` here, save the records \
          that the source lacks, and then delete the topic here."
     ))
+}
+
+/// Names the writable topics of a mirror that also has copies. Only their copied records are compared, so those of a
+/// forgotten rehearsal would otherwise pass as migrated.
+pub(super) fn already_writable_note(status: &MirrorStatus) -> Option<MirrorFinding> {
+    let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
+    let names = Vec::from_iter(writable.map(|topic| &topic.name));
+    (!names.is_empty() && names.len() < status.topics.len()).then(|| {
+        let text = format!(
+            "These topics became writable earlier, and keep the records and settings that they have got here since: {}. \
+             If that was a rehearsal, see `highwater topic delete TOPIC --dry-run` here.",
+            format_name_list(&names)
+        );
+        MirrorFinding::new(FindingVerdict::Note, text)
+    })
 }
 
 /// Fails a promotion or failover of a mirror without topics, unless an earlier mirror has made selected ones writable.

@@ -15,7 +15,7 @@ use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::promotion::{PROMOTION_IDLE_TIMEOUT, already_writable_finding};
+use highwater_mirror::promotion::PROMOTION_IDLE_TIMEOUT;
 use highwater_mirror::status::{MirrorStatus, PartitionStatus};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -95,13 +95,13 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         let status = controller::status(&client, "promote", scope).await;
         match (effects, status) {
             (Ok(effects), status) => Ok((effects, status?)),
-            (Err(error), Ok(status)) => Err(args.accepted.with_open_decisions(error, &status, scope)),
+            (Err(error), Ok(status)) => Err(args.accepted.with_open_decisions(error, &status)),
             (Err(error), Err(_)) => Err(error),
         }
     })?;
-    args.accepted.check(&status, scope)?;
+    args.accepted.check(&status)?;
     let mut findings = [status.findings(), registry_notes(&status.mirror)].concat();
-    findings.extend(already_writable_finding(&status, scope));
+    findings.extend(findings::already_writable_note(&status));
     let findings = findings::within(&findings, &scope.topics);
     let mut found = FindingsReport::of(&findings);
     let text = lines(&effects) + &found.human();
@@ -168,7 +168,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
                 )]
             });
             findings.extend(registry_notes(&before.mirror));
-            findings.extend(already_writable_finding(&before, scope));
+            findings.extend(findings::already_writable_note(&before));
             if args.fence && !is_repeated && scope.topics.is_empty() {
                 findings.extend(earlier_fences_note(&before));
             }
@@ -311,7 +311,7 @@ async fn attempts(
     loop {
         if !is_decided {
             let status = controller::compared(client, "promote", scope).await?;
-            args.accepted.check(&status, scope)?;
+            args.accepted.check(&status)?;
             is_decided = status.sync_failure.is_none();
         }
         let waits = match controller::send_scoped(client, "promote", scope, &command).await? {

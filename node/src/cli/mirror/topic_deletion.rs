@@ -133,21 +133,6 @@ impl MirrorLosses {
         )))
     }
 
-    /// Refuses to guess whether the deletion of a topic that producers have written to is a rollback.
-    pub(in crate::cli) fn check_recopy(&self) -> Result<(), CliError> {
-        let in_use = self.produced.iter().filter(|it| self.recopied.contains(&it.name.topic));
-        let lines = Vec::from_iter(in_use.filter_map(|it| it.describe(it.target_only.produced.iter())));
-        if lines.is_empty() {
-            return Ok(());
-        }
-        Err(CliError::new(format!(
-            "nothing is deleted, because a mirror would bring the topic back as a read-only copy of the source's, without \
-             the records that were produced here:\n    {}\n  to roll the migration back, add --recopy\n  to delete or \
-             recreate the topic, first run `highwater mirror create NAME --exclude-topics TOPIC`",
-            lines.join("\n    ")
-        )))
-    }
-
     /// Refuses a deletion while consumers are running.
     pub(in crate::cli) async fn check_consumers(&self, client: &Client) -> Result<(), CliError> {
         let topics =

@@ -28,10 +28,6 @@ pub(in crate::cli) struct DeleteArgs {
     /// still has the copied records
     #[arg(long)]
     force: bool,
-    /// Roll back a promoted topic: delete it with the records that were produced to it, so that its mirror copies it from
-    /// the source again
-    #[arg(long)]
-    recopy: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -54,9 +50,6 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if !args.force {
             losses.check()?;
             losses.check_consumers(&cluster).await?;
-        }
-        if !args.force && !args.recopy {
-            losses.check_recopy()?;
         }
         if mode.is_dry_run() {
             let not_backed_up = unsaved::find(&cluster, &args.topics).await;

@@ -191,7 +191,9 @@ pub(super) fn finish(drill: &mut Drill) -> DrillResult {
         let verdict = drill.retry(drill.timeout, |drill| {
             let output = drill.run(&highwater_within(
                 COMPARISON_SECONDS,
-                &format!("mirror promote {name} --timeout 4s --json --accept acls,offsets,schemas,gaps,settings,promoted"),
+                &format!(
+                    "mirror promote {name} --timeout 4s --json --accept acls,offsets,schemas,gaps,settings"
+                ),
             ));
             // No command copies records that reached the source after the promotion.
             let has_late_records = output.combined().contains("the clusters differ");

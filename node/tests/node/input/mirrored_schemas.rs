@@ -96,16 +96,6 @@ fn a_topic_of_the_target_does_not_hide_the_changes_to_a_shared_subject() {
 }
 
 #[test]
-fn a_read_only_registry_needs_a_decision() {
-    let (source, target) = (broker(), broker());
-    source.run("topic create orders --partitions 1").ok();
-    mirror(&source, &target, "100ms");
-    target.run("mirror create old --wait").ok();
-    target.run("schema mode --set READONLY").ok();
-    target.run("mirror promote old").assert_exit(1, &["has the mode READONLY", "--accept schemas"]);
-}
-
-#[test]
 fn a_read_only_registry_is_a_difference_on_a_standby() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders --partitions 1").ok();
@@ -288,7 +278,7 @@ fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
     target.run("mirror create old --schemas none").ok();
     assert!(
         target
-            .run("mirror promote old --accept promoted,schemas")
+            .run("mirror promote old --accept schemas")
             .ok()
             .contains("without some of the source's schemas")
     );
@@ -308,14 +298,10 @@ fn a_conflict_of_an_unselected_topic_blocks_only_its_own_stage() {
     assert!(target.run("mirror promote old orders").ok().contains("before you migrate the topic pay"));
 
     register_referrer(&source, "pay-events", "pay-value");
-    target
-        .run("mirror promote old")
-        .assert_exit(1, &["correctly: 2 (pay-events).", "--accept promoted,schemas"]);
-    target.run("mirror promote old --accept promoted,schemas").ok();
+    target.run("mirror promote old").assert_exit(1, &["correctly: 2 (pay-events).", "--accept schemas"]);
+    target.run("mirror promote old --accept schemas").ok();
     target.run("mirror create old --topics pay --wait").assert_exit(1, &["pay-value is not copied whole"]);
-    target
-        .run("mirror promote old --accept promoted,schemas")
-        .assert_exit(1, &["delete that version permanently"]);
+    target.run("mirror promote old --accept schemas").assert_exit(1, &["delete that version permanently"]);
 }
 
 /// Promotes `orders` and deletes its mirror. The source then has the topic `other` for the next stage.
@@ -358,7 +344,7 @@ fn a_later_stage_copies_every_id_and_undoes_no_permanent_deletion() {
     mirror(&source, &target, "1h");
     target.run("mirror verify old").ok();
     target.run("mirror promote old --dry-run").assert_exit(1, &["may need them: com.Idle, used."]);
-    let report = target.run("mirror promote old --accept promoted,schemas").ok().to_owned();
+    let report = target.run("mirror promote old --accept schemas").ok().to_owned();
     assert!(
         report.contains("decode: orders-key, shared, twin.")
             && report.contains("source: com.Idle, used, orders-value."),
@@ -388,7 +374,7 @@ fn a_later_stage_keeps_referenced_subjects_and_asks_about_missing_ids() {
     target
         .run("mirror promote old other")
         .assert_exit(1, &["correctly: 4 (orders-events).", "--accept schemas"]);
-    let report = target.run("mirror promote old --accept promoted,schemas").ok().to_owned();
+    let report = target.run("mirror promote old --accept schemas").ok().to_owned();
     assert!(
         report.contains("reference them: other-key.") && report.contains("decode: other-value."),
         "{report}"
@@ -439,11 +425,9 @@ fn a_latest_version_that_the_source_purged_between_attempts_needs_a_decision() {
     purge(&source, "orders-value 2");
     mirror(&source, &target, "1h");
     target.run("mirror promote old other").ok();
-    target
-        .run("mirror promote old orders")
-        .assert_exit(1, &["schema delete orders-value 2`", "--accept schemas"]);
+    target.run("mirror promote old").assert_exit(1, &["schema delete orders-value 2`", "--accept schemas"]);
     target.run("schema delete orders-value 2").ok();
-    target.run("mirror promote old orders").ok();
+    target.run("mirror promote old").ok();
 }
 
 #[test]
@@ -485,11 +469,9 @@ fn a_subject_of_a_copied_topic_that_only_the_target_has_needs_a_decision() {
     register(&target, "orders-value", "\"int\"");
     register(&target, "local-value", "\"int\"");
     target.run("mirror promote old other").ok();
-    target
-        .run("mirror promote old orders")
-        .assert_exit(1, &["schema delete orders-value 1`", "--accept schemas"]);
+    target.run("mirror promote old").assert_exit(1, &["schema delete orders-value 1`", "--accept schemas"]);
     target.run("schema delete orders-value 1").ok();
-    target.run("mirror promote old orders").ok();
+    target.run("mirror promote old").ok();
 }
 
 #[test]

@@ -195,11 +195,7 @@ fn offsets_that_only_the_target_has_and_late_records_are_reported() {
     new.run_ok("mirror attach old equal --execute");
     new.run_ok("mirror verify old payments");
     old.produce("orders", 3..4);
-    new.assert_output(
-        "mirror promote old --accept promoted --dry-run",
-        1,
-        "would be promoted and writable: payments",
-    );
-    new.assert_output("mirror promote old --accept promoted", 1, "now promoted and writable: payments");
+    new.assert_output("mirror promote old --dry-run", 1, "would be promoted and writable: payments");
+    new.assert_output("mirror promote old", 1, "now promoted and writable: payments");
     new.run_ok("mirror promote old payments");
 }

@@ -43,7 +43,7 @@ fn a_later_mirror_reports_the_records_of_a_clone_until_they_are_replaced() {
         assert!(!report.contains("--exclude-topics clicks"), "{report}");
         new.run_ok("topic delete orders --force");
         new.mirror(old);
-        new.run_ok("mirror promote old --accept promoted");
+        new.run_ok("mirror promote old");
         assert_eq!(new.run_ok("consume orders"), numbers(0..10));
     });
 }
@@ -54,6 +54,6 @@ fn a_redirected_mirror_reports_the_records_of_a_clone_until_they_are_excluded() 
         new.run_ok(&format!("mirror create old --from {}", old.address));
         new.assert_output("mirror promote old", 1, DIFFERENCE);
         new.run_ok("mirror create old --exclude-topics orders");
-        new.run_ok("mirror promote old --accept promoted");
+        new.run_ok("mirror promote old");
     });
 }

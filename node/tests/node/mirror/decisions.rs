@@ -40,7 +40,7 @@ fn a_denial_of_all_writes_is_not_taken_for_a_fence() {
         }
         new.run_ok("mirror promote old first --fence");
         new.run_ok(deny);
-        new.run_ok("mirror promote old secret");
+        new.run_ok("mirror promote old");
     });
 }
 
@@ -182,7 +182,7 @@ fn a_late_fence_is_refused_and_late_records_get_safe_advice() {
         new.run_ok("mirror promote old first");
         new.assert_output("mirror promote old first --fence", 1, "--operation write --topic first`");
         new.assert_output(
-            "mirror promote old --accept promoted --fence",
+            "mirror promote old --fence",
             0,
             "not fenced the topics that were already writable: first",
         );
@@ -202,8 +202,8 @@ fn late_records_after_a_rollback_name_the_way_to_copy_the_topic_again() {
         new.run_ok("mirror delete old --delete-topics --execute");
         old.produce("first", 0..1);
         let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
-        new.assert_output(&create, 1, "`highwater topic delete first --recopy`");
-        new.assert_output("mirror verify old", 1, "`highwater topic delete first --recopy`");
+        new.assert_output(&create, 1, "`highwater topic delete first`");
+        new.assert_output("mirror verify old", 1, "`highwater topic delete first`");
         new.run_ok("topic delete first");
         new.run_ok("mirror create old --topics first --wait");
         new.run_ok("mirror promote old first");

@@ -78,7 +78,7 @@ fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
         old.produce("orders", 0..10);
         new.mirror(old);
         new.run_ok("mirror promote old");
-        let preview = "topic delete orders --recopy --dry-run";
+        let preview = "topic delete orders --dry-run";
         assert!(!new.assert_output(preview, 0, "would be deleted").contains("partition 0"));
         new.produce("orders", 10..13);
         old.produce("orders", 20..25);
@@ -92,7 +92,7 @@ fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
         assert_eq!(new.run_ok("consume orders"), numbers(0..13));
         new.assert_output(&format!("{preview} --force"), 0, "no longer has: orders.");
         new.run_ok("topic trim orders --before-offset 11 --execute");
-        new.assert_output("topic delete orders --recopy", 0, "offsets 11 to 12");
+        new.assert_output("topic delete orders", 0, "offsets 11 to 12");
     });
 }
 

@@ -12,7 +12,7 @@ pub(super) fn start_stage(old: &Operator, new: &Operator, topics: &str) {
 
 pub(super) fn complete_stage(old: &Operator, new: &Operator, topics: &str) {
     start_stage(old, new, topics);
-    new.run_ok("mirror promote old --accept offsets");
+    new.run_ok("mirror promote old");
     new.run_ok("mirror delete old");
 }
 
@@ -86,13 +86,13 @@ fn a_return_in_one_topic_needs_a_decision_in_a_quiet_one() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
         new.mirror(old);
-        commit(new, 9);
-        commit_refunds(new, 10);
+        commit(new, 6);
+        commit_refunds(new, 6);
         new.run_ok("mirror create old --exclude-groups other --wait");
         new.run_ok("mirror promote old --dry-run");
         commit_refunds(old, 3);
         new.assert_output("mirror promote old orders", 1, "--accept offsets");
-        commit(new, 10);
+        commit(new, 7);
         new.assert_output("mirror promote old orders", 1, "--accept offsets");
         new.run_ok("mirror attach old billing --execute");
         new.run_ok("mirror promote old");
@@ -365,8 +365,7 @@ fn a_reset_of_restored_offsets_ends_the_decision_permanently() {
         commit(new, 2);
         new.run_ok("mirror verify old");
         commit(new, 8);
-        let refusal = new.assert_output("mirror promote old", 1, "has read further here");
-        assert!(!refusal.contains("deleted copy"), "{refusal}");
+        new.run_ok("mirror promote old");
     });
 }
 
@@ -407,7 +406,7 @@ fn attach_takes_effect_or_fails_in_a_promoted_topic() {
         new.run_ok(&format!("mirror create old --from {} --interval 1m --wait", old.address));
         assert_eq!(committed(new), 2);
         commit(new, 6);
-        new.assert_output("mirror promote old --accept offsets", 0, "orders:0 --to-offset 2");
+        new.assert_output("mirror promote old", 0, "orders:0 --to-offset 2");
         let discard = "group delete-offsets billing --topic orders";
         new.assert_output("mirror attach old billing --execute", 1, discard);
         new.run_ok(discard);
@@ -488,7 +487,7 @@ fn promote_includes_a_deleted_topic_that_its_comparison_copies_again() {
         new.run_ok("mirror create old --interval 60s");
         new.run_ok("mirror promote old");
         new.run_ok("topic delete refunds");
-        new.run_ok("mirror promote old --accept promoted");
+        new.run_ok("mirror promote old");
         new.produce("refunds", 10..15);
     });
 }

@@ -4,23 +4,6 @@ use super::harness::{eventually, start_broker, with_pair};
 use super::waves::{commit, committed, create_orders};
 
 #[test]
-fn a_group_that_stopped_within_a_copy_needs_a_decision() {
-    with_pair(start_broker, |old, new| {
-        create_orders(old, 2);
-        new.mirror(old);
-        commit(new, 6);
-        new.assert_output("mirror promote old", 1, "--accept offsets");
-        commit(new, 10);
-        new.run_ok("mirror promote old --dry-run");
-        new.run_ok("mirror attach old billing --execute");
-        new.run_ok("topic delete orders");
-        new.mirror(old);
-        commit(new, 10);
-        new.assert_output("mirror promote old", 1, "--accept offsets");
-    });
-}
-
-#[test]
 fn saved_offsets_that_equal_the_sources_follow_the_source() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 4);
@@ -35,35 +18,18 @@ fn saved_offsets_that_equal_the_sources_follow_the_source() {
 }
 
 #[test]
-fn a_topic_that_is_already_writable_needs_a_decision() {
-    with_pair(start_broker, |old, new| {
-        old.run_ok("topic create orders prices");
-        new.mirror(old);
-        new.run_ok("mirror promote old prices");
-        new.assert_output("mirror promote old", 1, "--accept promoted");
-        new.assert_output("mirror promote old orders prices", 1, "--accept promoted");
-        new.run_ok("mirror promote old orders --dry-run");
-        new.run_ok("mirror delete old --delete-topics --execute");
-        new.mirror(old);
-        new.assert_output("mirror promote old", 1, "--accept promoted");
-        new.run_ok("mirror promote old --accept promoted");
-        new.assert_output("mirror promote old", 0, "already promoted");
-        new.assert_output("mirror create old --wait", 1, "copies no records");
-    });
-}
-
-#[test]
-fn a_topic_in_use_is_copied_again_only_on_request() {
+fn a_deletion_names_the_topics_that_a_mirror_copies_again() {
     with_pair(start_broker, |old, new| {
         old.run_ok("topic create orders prices");
         new.mirror(old);
         new.run_ok("mirror promote old");
         new.produce("orders", 0..3);
         new.produce("prices", 0..3);
-        new.assert_output("topic delete orders", 1, "add --recopy");
-        new.assert_output("topic delete orders --recopy", 0, "It is unknown whether a disconnected consumer");
+        new.assert_output("mirror promote old", 0, "already promoted");
+        new.assert_output("topic delete orders --dry-run", 0, "they are then read-only: orders");
+        new.assert_output("topic delete orders", 0, "It is unknown whether a disconnected consumer");
         new.run_ok("mirror create old --exclude-topics prices --wait");
-        new.run_ok("topic delete prices");
+        assert!(!new.assert_output("topic delete prices", 0, "prices").contains("read-only"));
         new.run_ok("mirror create old --wait");
         let topics = new.run_ok("topic list");
         assert!(topics.contains("orders") && !topics.contains("prices"), "{topics}");

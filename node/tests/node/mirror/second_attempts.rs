@@ -34,11 +34,11 @@ fn a_new_mirror_restores_the_offsets_of_a_deleted_copy() {
 #[test]
 fn a_restored_offset_ends_at_the_promotion() {
     check_rollback(10, |old, new| {
-        new.run_ok("mirror promote old --accept offsets");
+        new.run_ok("mirror promote old");
         new.run_ok("mirror delete old");
         new.produce("orders", 10..15);
         commit(new, 15);
-        new.run_ok("topic delete orders --recopy");
+        new.run_ok("topic delete orders");
         old.produce("orders", 20..30);
     });
 }
@@ -90,7 +90,7 @@ fn a_group_that_returned_to_the_source_follows_it() {
 #[test]
 fn commits_in_an_unknown_order_leave_the_saved_offsets_to_a_decision() {
     check_rollback(8, |old, new| {
-        new.run_ok("mirror promote old --accept offsets");
+        new.run_ok("mirror promote old");
         new.run_ok("mirror delete old");
         commit(old, 7);
         commit(new, 8);
@@ -167,7 +167,7 @@ fn a_rewound_group_keeps_its_offset_and_its_permissions() {
 #[test]
 fn a_later_mirror_reports_writes_at_the_source_after_a_promotion() {
     check_rollback(6, |old, new| {
-        new.run_ok("mirror promote old --accept offsets");
+        new.run_ok("mirror promote old");
         new.run_ok("mirror delete old");
         old.produce("orders", 10..15);
         old.run_ok("topic create clicks");
@@ -236,7 +236,7 @@ fn a_conflict_of_restored_offsets_outlasts_the_members_at_the_source() {
 #[test]
 fn a_later_mirror_reports_a_trimmed_trial_until_it_is_excluded_or_deleted() {
     check_rollback(6, |old, new| {
-        new.run_ok("mirror promote old --accept offsets");
+        new.run_ok("mirror promote old");
         new.run_ok("mirror delete old");
         new.run_ok("topic trim orders --all --execute");
         old.run_ok("topic create clicks --partitions 1");

@@ -190,7 +190,7 @@ fn a_later_stage_recreates_a_deleted_group_only_on_request_or_after_a_source_com
             create_orders(old, 2);
             new.mirror(old);
             commit(new, 6);
-            new.run_ok("mirror promote old --accept offsets");
+            new.run_ok("mirror promote old");
             new.run_ok("mirror delete old");
             new.run_ok("group delete billing");
             old.run_ok("topic create refunds");
@@ -240,7 +240,7 @@ fn deleted_offsets_in_a_promoted_topic_do_not_return_silently() {
         new.assert_output("mirror verify old", 1, "at the source keeps these");
         commit(old, 1);
         reset_workers(new, 6);
-        new.run_ok("mirror promote old --accept offsets");
+        new.run_ok("mirror promote old");
         // A round between the coordinator's deletion and the controller's record of it would recreate the group.
         new.run_ok("mirror create old --interval 10m");
         new.run_ok("mirror verify old");

@@ -20,11 +20,7 @@ fn a_topic_name_conflict_blocks_promotion_unless_other_topics_are_selected() {
     new.assert_output("mirror promote old orders", 0, "promoted with nothing missing: orders");
     new.run_ok("mirror create old --exclude-topics refunds");
     new.assert_output("mirror verify old", 0, "refunds: left out");
-    new.assert_output(
-        "mirror promote old --accept promoted",
-        0,
-        "promoted with nothing missing: orders, payments",
-    );
+    new.assert_output("mirror promote old", 0, "promoted with nothing missing: orders, payments");
 
     old.produce("orders", 0..1);
     for verb in ["verify", "promote"] {
@@ -236,14 +232,10 @@ fn a_second_attempt_names_the_topics_and_grants_of_the_first() {
     new.mirror(&old);
     new.run_ok("mirror promote old");
     new.run_ok("acl allow --user tester --operation read --topic orders");
-    new.run_ok("topic delete orders --recopy");
+    new.run_ok("topic delete orders");
     new.assert_output("mirror create old --wait", 0, "that they have got here since: prices.");
     new.assert_output("mirror promote old", 1, "a trial has left it");
-    new.assert_output(
-        "mirror promote old --accept acls,promoted",
-        0,
-        "that they have got here since: prices.",
-    );
+    new.assert_output("mirror promote old --accept acls", 0, "that they have got here since: prices.");
 }
 
 #[test]

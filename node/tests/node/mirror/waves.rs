@@ -315,7 +315,7 @@ fn a_retry_with_the_same_mirror_explains_the_rollback_and_reserves_the_name() {
         new.run_ok("mirror promote old");
         old.produce("orders", 10..15);
         for command in ["mirror create old --wait", "mirror promote old"] {
-            let output = new.assert_output(command, 1, "`highwater topic delete orders --recopy`");
+            let output = new.assert_output(command, 1, "`highwater topic delete orders`");
             assert!(!output.contains("caught up") && !output.contains("can write here now"), "{output}");
         }
         new.run_ok("mirror pause old");

@@ -26,7 +26,6 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding, escalate_for_stan
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::promotion::already_writable_finding;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorStatus, TopicStatus};
 use highwater_mirror_link::source::SourceClient;
@@ -129,7 +128,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
             let sentence = "No topic was compared, because other mirrors have all selected topics. Verify those mirrors.";
             findings.push(MirrorFinding::new(FindingVerdict::Unknown, sentence));
         }
-        findings.extend(already_writable_finding(&status, scope));
+        findings.extend(findings::already_writable_note(&status));
         let mut verified = Verified::of(&status, &findings);
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());

@@ -90,7 +90,7 @@ async fn widen_and_promote(session: &mut OperatorSession) -> Checked {
 async fn compete_for_promoted_topic(session: &mut OperatorSession) -> Checked {
     let delete_first_mirror = session.delete_command();
     define_competitor(session, "pick2").await?;
-    session.findings.expect(Excluded, "pick-a: the mirror pick has made it writable");
+    session.findings.expect(Excluded, "pick-a: the mirror pick has it.");
     session.verify().await?;
 
     session
