@@ -410,3 +410,29 @@ fn compaction_output_is_discarded_after_a_concurrent_truncation() {
     let entries = std::fs::read_dir(root.path().join("t-0")).unwrap();
     assert!(entries.flatten().all(|e| !e.file_name().to_string_lossy().contains("cleaned")));
 }
+
+#[test]
+fn segments_that_return_after_they_were_merged_are_set_aside() {
+    let root = tempfile::tempdir().unwrap();
+    let log_dir = root.path().join("t-0");
+    let (dir, mut log) = open(root.path(), compacted_config());
+    for key in ["kept", "a", "a", "a"] {
+        append_records(&mut log, Codec::None, &[(key, Some("sealed"))]);
+        log.roll(Timestamp(0)).unwrap();
+    }
+    append_records(&mut log, Codec::None, &[("b", Some("active"))]);
+    let paths = std::fs::read_dir(&log_dir).unwrap().map(|entry| entry.unwrap().path());
+    let old_files = Vec::from_iter(paths.map(|path| (std::fs::read(&path).unwrap(), path)));
+    assert!(clean(&mut log, 0));
+    let compacted = contents(&log);
+    log.close().unwrap();
+    drop(log);
+    dir.close().unwrap();
+    for (bytes, path) in old_files.iter().filter(|(_, path)| !path.exists()) {
+        std::fs::write(path, bytes).unwrap();
+    }
+
+    let (_dir, log) = open(root.path(), compacted_config());
+    assert_eq!(contents(&log), compacted);
+    assert!((1..4).all(|base| log_dir.join(format!("{base:020}.merged")).exists()));
+}

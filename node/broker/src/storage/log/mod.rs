@@ -53,6 +53,7 @@ mod journal;
 mod loaded_ranges;
 mod log_ends;
 mod markers;
+mod merged_segments;
 mod offset_map;
 mod owner;
 mod owner_copy;

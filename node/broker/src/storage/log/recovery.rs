@@ -152,7 +152,7 @@ impl LogRecovery<'_> {
             validated => validated?,
         };
         let is_nothing_flushed = !point.has_flushed_records();
-        let mut segments = match self.open_segments(&files, point, &mut report) {
+        let mut segments = match self.open_current_segments(&mut files, point, &mut report) {
             // A power loss can restore deleted segments and lose new ones. Nothing in this log was flushed, so
             // start empty.
             Err(LogError::Corrupt(_)) if is_nothing_flushed && !self.last_run.is_page_cache_intact => {
@@ -349,6 +349,25 @@ impl LogRecovery<'_> {
     fn create_first_segment(&self, base: Offset) -> Result<Segment, LogError> {
         let identity = Segment::identity(self.tp, base, 1);
         Segment::create(self.context, &self.dir, identity, &self.config, self.now)
+    }
+
+    /// Opens the segment `files`, except those that compaction has [replaced](super::merged_segments).
+    fn open_current_segments(
+        &self,
+        files: &mut SortedMap<Offset, u64>,
+        point: RecoveryPoint,
+        report: &mut RecoveryReport,
+    ) -> Result<Vec<Segment>, LogError> {
+        let lost_count = report.lost.len();
+        loop {
+            match self.open_segments(files, point, report) {
+                Err(LogError::Corrupt(corruption)) if self.set_aside_merged(files, &corruption)? => {
+                    // The next attempt reports the same damage again.
+                    report.lost.truncate(lost_count);
+                }
+                opened => return opened,
+            }
+        }
     }
 
     fn open_segments(
@@ -732,7 +751,7 @@ impl LogRecovery<'_> {
         SegmentFile::existing(self.context.disk.clone(), self.context.files.clone(), path)
     }
 
-    fn remove_indexes(&self, base: Offset) -> Result<(), LogError> {
+    pub(super) fn remove_indexes(&self, base: Offset) -> Result<(), LogError> {
         self.remove(&self.dir.join(file_name(base, ABORTED_EXTENSION)))?;
         self.remove(&self.dir.join(file_name(base, INDEX_EXTENSION)))
     }
@@ -744,7 +763,7 @@ impl LogRecovery<'_> {
         }
     }
 
-    fn sync_dir(&self) -> Result<(), LogError> {
+    pub(super) fn sync_dir(&self) -> Result<(), LogError> {
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))
     }
 

@@ -174,6 +174,9 @@ impl std::fmt::Display for BatchFault {
             Self::Truncated => f.write_str("the file ends inside a batch"),
             Self::Header(error) => write!(f, "no batch header: {error}"),
             Self::Crc => f.write_str("the batch's bytes do not have its checksum"),
+            Self::Discontinuous { base_offset, epoch: LeaderEpoch::NONE } => {
+                write!(f, "the log continues at offset {base_offset}, which does not fit here")
+            }
             Self::Discontinuous { base_offset, epoch } => {
                 write!(f, "a batch at offset {base_offset} of epoch {epoch} does not belong here")
             }
