@@ -528,7 +528,10 @@ async fn check_known(client: &Client, node: i32) -> Result<bool, CliError> {
 }
 
 fn unknown_broker(node: i32) -> CliError {
-    CliError::new(format!("no broker {node} is registered; `highwater cluster nodes` lists the brokers"))
+    CliError::new(format!(
+        "no broker {node} is registered; `highwater cluster nodes` lists the brokers. A dedicated controller leads no \
+         partitions, so you can stop it without draining it"
+    ))
 }
 
 async fn set_drained(client: &Client, node: i32, is_drained: bool) -> Result<(), CliError> {

@@ -10,8 +10,10 @@ impl ServeOperation for DescribeHealing {
         if let Some(id) = self.without
             && cluster.metadata().image().broker(id).is_none()
         {
-            let message =
-                format!("node {id} is not a registered broker; `highwater cluster nodes` lists them");
+            let message = format!(
+                "node {id} is not a registered broker; `highwater cluster nodes` lists them. A dedicated \
+                 controller has no replicas to recreate"
+            );
             return responder.fail(ErrorCode::BrokerIdNotRegistered, message);
         }
         let broker = broker.clone();
