@@ -210,7 +210,7 @@ pub enum CopiedRule {
     MigratedWithoutAcls(String),
     /// A migrated topic, and the `--exclude-groups` pattern that its mirror had when that mirror was deleted.
     ExcludedGroups(TopicId, String),
-    /// A copied grant that an operator has deleted, and that mirrors no longer follow. Copying it again needs a
+    /// A grant that an operator has deleted, and that no mirror follows. Copying it again needs a
     /// decision. Occurs only in a [`SourceHistory`].
     RevokedGrant(Acl),
     /// A scope of the schema registry, and the compatibility level that a mirror has given to it. Occurs only in a

@@ -1,5 +1,6 @@
 //! Plans the changes for CreateAcls and DeleteAcls requests.
 
+use super::revocations::record_revoked_grants;
 use super::{ApiError, Controller, Plan};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_SECURITY};
 use crate::metadata::records::Record;
@@ -87,8 +88,8 @@ impl Controller {
                 ..Default::default()
             },
         }));
-        let records =
-            deleted.into_iter().map(|acl| Record::Security(SecurityRecord::Acl(acl, false))).collect();
+        let mut records = record_revoked_grants(&self.latest, &deleted);
+        records.extend(deleted.into_iter().map(|acl| Record::Security(SecurityRecord::Acl(acl, false))));
         Plan { records, response: DeleteAclsResponse { filter_results, ..Default::default() } }
     }
 }

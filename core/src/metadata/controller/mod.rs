@@ -40,6 +40,7 @@ mod restore;
 mod restore_access;
 mod restore_conditions;
 mod retention_floors;
+mod revocations;
 mod sessions;
 mod store_mark;
 mod tiering_settings;

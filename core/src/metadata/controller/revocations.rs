@@ -1,0 +1,42 @@
+//! Remembers the grants that an operator revokes between the stages of a migration.
+//!
+//! A running mirror notices such a revocation itself. Without one, the next stage could not tell a revoked grant from a
+//! new grant of the source, and would copy it.
+
+use crate::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SourceRecord};
+use crate::security::{Acl, Permission};
+use crate::sorted::SortedSet;
+
+/// The number of revoked grants, of all sources together, beyond which no more are added between stages. A cluster keeps
+/// the history long after its migration, and its applications may create and delete ACLs constantly.
+const REVOKED_GRANTS_MAX: usize = 1000;
+
+/// Plans to add the grants among the `deleted` ACLs to the history of each source that is between two stages.
+pub(super) fn record_revoked_grants(image: &MetadataImage, deleted: &SortedSet<Acl>) -> Vec<Record> {
+    let mirrors = image.mirrors();
+    let history = mirrors.history();
+    let mut recorded_count = 0;
+    let mut entries = Vec::new();
+    for cluster_id in history.cluster_ids() {
+        let mut known = SortedSet::new();
+        for rule in history.rules_of(cluster_id) {
+            if let CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) | CopiedRule::RevokedGrant(acl) = rule
+            {
+                known.insert(acl);
+            }
+            recorded_count += usize::from(matches!(rule, CopiedRule::RevokedGrant(_)));
+        }
+        let is_followed = mirrors.iter().any(|(_, it)| it.cluster_id == cluster_id && it.should_copy_rules);
+        if is_followed || !mirrors.has_migrated_from(cluster_id) {
+            continue;
+        }
+        let grants = deleted.iter().filter(|acl| acl.permission == Permission::Allow && !known.contains(acl));
+        entries.extend(grants.take(REVOKED_GRANTS_MAX).map(|grant| (cluster_id, grant)));
+    }
+    entries.truncate(REVOKED_GRANTS_MAX.saturating_sub(recorded_count));
+    let to_record = |(cluster_id, grant): (&str, &Acl)| {
+        let entry = SourceRecord::Rule(cluster_id.to_owned(), CopiedRule::RevokedGrant(grant.clone()), true);
+        Record::Mirror(MirrorRecord::Source(Box::new(entry)))
+    };
+    entries.into_iter().map(to_record).collect()
+}
