@@ -12,7 +12,7 @@ use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
-use highwater_core::security::{Acl, Authorizer, Permission, ResourceType, WILDCARD};
+use highwater_core::security::{Acl, Authorizer, PatternType, Permission, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Compiles the pattern of an exclusion, which `mirror create` has validated. Returns `None` if it is empty.
@@ -51,11 +51,10 @@ impl SyncDraft<'_> {
                 );
                 self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
             } else if is_new_grant
-                && let Some(finding) = self.opening_grant_finding(acl, source_acls, topics, access)
-            {
-                self.findings.push(finding);
-            } else if is_new_grant
-                && let Some(finding) = self.regrant_finding(acl, source_acls, topics, access)
+                && let Some(finding) = self
+                    .opening_grant_finding(acl, source_acls, topics, access)
+                    .or_else(|| self.regrant_finding(acl, source_acls, topics, access))
+                    .or_else(|| self.broad_grant_finding(acl, source_acls, topics))
             {
                 self.findings.push(finding);
             } else {
@@ -190,7 +189,34 @@ impl SyncDraft<'_> {
         Some(if copies.is_empty() { finding } else { finding.with_topics(copies).needing(Decision::Acls) })
     }
 
-    /// Whether an operator of the target has set an ACL on the name or a prefix of the topic that `scope` names.
+    /// Returns a finding if `grant` is not on a topic, and may reach the applications of a topic that moved with
+    /// `--no-acls`. That holds unless it names one group or transactional id on which the target has no ACL of its own.
+    fn broad_grant_finding(
+        &self,
+        grant: &Acl,
+        source_acls: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) -> Option<MirrorFinding> {
+        if grant.resource_type == ResourceType::Topic || topics.is_declared_standby() {
+            return None;
+        }
+        let mut protected = topics.live_topics(self.image(), &self.mirror.cluster_id);
+        protected.retain(|name| self.has_moved_without_acls(name));
+        let names_one_resource = grant.resource_type != ResourceType::Cluster
+            && grant.pattern == PatternType::Literal
+            && grant.name != WILDCARD;
+        if protected.is_empty() || (names_one_resource && !self.has_own_acl(grant, source_acls, topics)) {
+            return None;
+        }
+        let sentence = format!(
+            "This ACL is not copied, because it may affect the applications of {}, which moved with --no-acls: {grant}. \
+             `highwater acl allow` sets it here.",
+            format_name_list(&protected)
+        );
+        Some(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls))
+    }
+
+    /// Whether an operator of the target has set an ACL on the name or a prefix of the resource that `scope` names.
     fn has_own_acl(&self, scope: &Acl, source_acls: &SortedSet<Acl>, topics: &TargetTopics) -> bool {
         enclosing(&self.image().security().acls, scope).any(|acl| {
             let is_from_a_source = source_acls.contains(acl)

@@ -6,6 +6,7 @@ mod decisions;
 mod deletion;
 mod dry_runs;
 mod harness;
+mod later_stages;
 mod leftovers;
 mod producer_blocks;
 mod promotion;
