@@ -10,7 +10,7 @@
 
 mod peer_clocks;
 
-pub use peer_clocks::{ClockAgreement, PeerClocks};
+pub use peer_clocks::{ClockAgreement, ClockReport, PeerClocks};
 
 use crate::guard;
 use crate::time::millis;
@@ -50,7 +50,7 @@ pub struct ClockJumpDetector {
     /// The last reading of both clocks at which the wall clock was trusted.
     trusted: Now,
     jump: Option<ClockJump>,
-    /// Whether `jump` was found at startup, and may therefore be mere downtime.
+    /// Whether `jump` was found at startup, and is taken for mere downtime.
     is_jump_at_startup: bool,
 }
 
@@ -80,6 +80,17 @@ impl ClockJumpDetector {
     /// Returns the jump whose new time the node does not trust yet, unless downtime may explain it.
     pub fn pending_jump(&self) -> Option<ClockJump> {
         self.jump.filter(|jump| jump.ahead_ms < 0 || !self.is_jump_at_startup)
+    }
+
+    /// Makes a gap across the restart a [pending jump](Self::pending_jump), because it would expire records, and no other
+    /// node can confirm that it was downtime.
+    pub const fn doubt_downtime(&mut self) {
+        self.is_jump_at_startup = false;
+    }
+
+    /// Returns how far the wall clock is ahead of the [ageing time](Self::ageing_time).
+    pub fn untrusted_ms(&self, now: Now) -> i64 {
+        now.wall.ms_since(self.ageing_time(now))
     }
 
     /// Returns the time with which the node stamps offset commits. After a jump backwards, that is the expected time.

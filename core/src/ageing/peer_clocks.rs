@@ -4,12 +4,15 @@
 //! clock while a majority of the known clocks, its own included, agree with it. Otherwise data age by the latest
 //! time that a majority has reached, which for two nodes is the earlier clock. A delayed report makes its
 //! sender's clock look slow, which can only postpone a deletion.
+//!
+//! If all clocks jump, they still agree. A node with a new data directory has not seen that jump, so the nodes also report
+//! how much of their time they do not trust yet.
 
 use super::is_within_tolerance;
 use crate::guard;
 use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
-use crate::time::{Now, Timestamp, millis};
+use crate::time::{Instant, Now, Timestamp, millis};
 use std::time::Duration;
 
 /// The age at which a report is stale, because its sender is no longer connected.
@@ -20,6 +23,39 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
 const DECIDING_PEERS_MIN: usize = 2;
 
 const PEERS_MAX: usize = 4096;
+
+/// What a node tells its peers about its clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockReport {
+    pub wall: Timestamp,
+    /// How far `wall` is ahead of the time that the node trusts, while it waits after a jump.
+    pub untrusted_ms: i64,
+}
+
+impl ClockReport {
+    /// Returns the report of a node that trusts its clock.
+    pub const fn trusted(wall: Timestamp) -> Self {
+        Self { wall, untrusted_ms: 0 }
+    }
+}
+
+/// A peer's report, and the local monotonic time at which it arrived.
+#[derive(Clone, Copy, Debug)]
+struct ReceivedReport {
+    report: ClockReport,
+    received_at: Instant,
+}
+
+impl ReceivedReport {
+    fn is_fresh(&self, now: Now) -> bool {
+        now.mono.since(self.received_at) <= REPORT_AGE_MAX
+    }
+
+    /// Returns how far the local clock is ahead of the peer's.
+    fn lead_ms(&self, now: Now) -> i64 {
+        now.wall.ms_since(self.report.wall).saturating_sub(millis(now.mono.since(self.received_at)))
+    }
+}
 
 /// The result of comparing a node's wall clock with the clocks of the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,8 +104,7 @@ impl ClockAgreement {
 /// The latest time that each other node has reported; see the [module](self).
 #[derive(Clone, Debug, Default)]
 pub struct PeerClocks {
-    /// Each peer's wall time, paired with the local monotonic time at which it arrived.
-    reports: SortedMap<BrokerId, Now>,
+    reports: SortedMap<BrokerId, ReceivedReport>,
     is_awaiting_peers: bool,
 }
 
@@ -84,11 +119,11 @@ impl PeerClocks {
         self.is_awaiting_peers = false;
     }
 
-    /// Records that the wall clock of `peer` shows `wall`.
-    pub fn record(&mut self, now: Now, peer: BrokerId, wall: Timestamp) {
+    /// Records the latest `report` of `peer`.
+    pub fn record(&mut self, now: Now, peer: BrokerId, report: ClockReport) {
         self.stop_waiting();
         if self.reports.len() < PEERS_MAX || self.reports.contains_key(&peer) {
-            self.reports.insert(peer, Now { mono: now.mono, wall });
+            self.reports.insert(peer, ReceivedReport { report, received_at: now.mono });
         }
     }
 
@@ -115,14 +150,34 @@ impl PeerClocks {
         ClockAgreement::Skewed { ahead_ms: leads_ms[leads_ms.len() / 2], excess_ms }
     }
 
+    /// Returns how far the local clock is ahead of the latest time that a majority of the connected nodes trusts, or 0
+    /// if none of the peers waits after a jump. The local node distrusts `untrusted_ms` of its own time.
+    pub fn untrusted_by_majority_ms(&self, now: Now, untrusted_ms: i64) -> i64 {
+        let fresh = self.reports.values().filter(|it| it.is_fresh(now));
+        if fresh.clone().all(|it| it.report.untrusted_ms <= 0) {
+            return 0;
+        }
+        let leads_ms = fresh.map(|it| it.lead_ms(now).saturating_add(it.report.untrusted_ms));
+        let mut leads_ms = Vec::from_iter(leads_ms.chain([untrusted_ms]));
+        leads_ms.sort_unstable();
+        let excess_ms = leads_ms[leads_ms.len() / 2];
+        if is_within_tolerance(excess_ms) { 0 } else { excess_ms.max(0) }
+    }
+
+    /// Whether a connected peer trusts the time that the local clock shows. A gap across a restart was then downtime.
+    pub fn is_confirmed_by_peer(&self, now: Now) -> bool {
+        let confirms =
+            |it: &ReceivedReport| it.report.untrusted_ms <= 0 && is_within_tolerance(it.lead_ms(now));
+        self.reports.values().any(|it| it.is_fresh(now) && confirms(it))
+    }
+
     /// Returns how far the local clock is ahead of each peer's clock that counts.
     fn leads_ms(&self, now: Now) -> impl Iterator<Item = i64> + Clone {
-        let age = move |report: &Now| now.mono.since(report.mono);
-        let is_fresh = move |report: &&Now| age(report) <= REPORT_AGE_MAX;
-        let needs_stale_reports = self.reports.values().filter(is_fresh).count() < DECIDING_PEERS_MIN;
+        let needs_stale_reports =
+            self.reports.values().filter(|it| it.is_fresh(now)).count() < DECIDING_PEERS_MIN;
         self.reports
             .values()
-            .filter(move |report| needs_stale_reports || is_fresh(report))
-            .map(move |report| now.wall.ms_since(report.wall).saturating_sub(millis(age(report))))
+            .filter(move |it| needs_stale_reports || it.is_fresh(now))
+            .map(move |it| it.lead_ms(now))
     }
 }

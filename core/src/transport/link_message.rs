@@ -41,6 +41,8 @@ pub enum LinkMessage {
     /// The sender now uses this connection for its traffic class. The receiver drops the frames that still arrive
     /// on a connection with a lower number, because later frames may have overtaken them.
     Route(u64),
+    /// The sender does not trust this many milliseconds of its next [`LinkMessage::WallTime`], because its clock has jumped.
+    UntrustedTime(i64),
 }
 
 impl LinkMessage {
@@ -53,7 +55,7 @@ impl LinkMessage {
     /// Decodes the message in a [`FrameKind::Link`] frame. Returns `None` for a variant or version that only a
     /// later build knows.
     pub fn decode(frame: &Frame) -> Result<Option<Self>, FrameError> {
-        const KNOWN_VARIANTS: u8 = 8;
+        const KNOWN_VARIANTS: u8 = 9;
         match frame.header.first() {
             None => Err(FrameError::MalformedLinkMessage),
             Some(kind) if *kind >= KNOWN_VARIANTS || frame.version > VERSION => Ok(None),

@@ -48,8 +48,8 @@ pub use part::{FilePart, PayloadPart};
 pub use pending_requests::PendingRequests;
 pub use status::{DialFailure, PeerStatus};
 
+use crate::ageing::ClockReport;
 use crate::ids::BrokerId;
-use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -275,11 +275,11 @@ pub trait PeerHandler: Send + Sync {
     }
 
     /// Returns the wall time to report to peers, or `None` to report none.
-    fn time_to_report(&self) -> Option<Timestamp> {
+    fn time_to_report(&self) -> Option<ClockReport> {
         None
     }
 
     /// Receives the wall time of `peer`: before the first frame of each control connection, and then about once
     /// a second. `None` means that the peer reports no time, as older releases do.
-    fn on_peer_time(&self, _peer: BrokerId, _wall: Option<Timestamp>) {}
+    fn on_peer_time(&self, _peer: BrokerId, _report: Option<ClockReport>) {}
 }

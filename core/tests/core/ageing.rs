@@ -1,7 +1,7 @@
 //! Tests `ClockJumpDetector`, which supplies the time for computing ages and delays the effect of a forward
 //! jump of the wall clock on that time.
 
-use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJumpDetector, PeerClocks};
+use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJumpDetector, ClockReport, PeerClocks};
 use highwater_core::ids::BrokerId;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
@@ -81,7 +81,7 @@ fn a_start_long_after_the_last_process_counts_as_a_jump() {
 fn peers_ahead(minutes: &[i64]) -> PeerClocks {
     let mut peers = PeerClocks::default();
     for (id, ahead) in (2..).zip(minutes) {
-        peers.record(clocks_at(0, 0), BrokerId(id), true_time(*ahead));
+        peers.record(clocks_at(0, 0), BrokerId(id), ClockReport::trusted(true_time(*ahead)));
     }
     peers
 }
@@ -130,7 +130,7 @@ fn nothing_ages_until_a_peer_has_reported_its_time() {
     let mut peers = PeerClocks::default();
     peers.await_peers();
     assert_eq!(peers.agreement(now).ageing_time(now.wall), Timestamp(0));
-    peers.record(now, BrokerId(2), now.wall);
+    peers.record(now, BrokerId(2), ClockReport::trusted(now.wall));
     assert_eq!(peers.agreement(now), ClockAgreement::Agreed);
 }
 
@@ -138,9 +138,9 @@ fn nothing_ages_until_a_peer_has_reported_its_time() {
 fn stopped_peers_count_until_two_others_report() {
     let now = clocks_at(600, 120);
     let mut peers = peers_ahead(&[0, 0, 0]);
-    peers.record(now, BrokerId(8), now.wall);
+    peers.record(now, BrokerId(8), ClockReport::trusted(now.wall));
     assert_eq!(peers.agreement(now).ageing_time(now.wall), true_time(600));
-    peers.record(now, BrokerId(9), now.wall);
+    peers.record(now, BrokerId(9), ClockReport::trusted(now.wall));
     assert_eq!(peers.agreement(now), ClockAgreement::Agreed);
 }
 
@@ -148,7 +148,44 @@ fn stopped_peers_count_until_two_others_report() {
 fn extreme_reports_never_advance_the_ageing_time() {
     for wall in [i64::MIN, i64::MAX] {
         let mut peers = PeerClocks::default();
-        peers.record(clocks_at(0, 0), BrokerId(2), Timestamp(wall));
+        peers.record(clocks_at(0, 0), BrokerId(2), ClockReport::trusted(Timestamp(wall)));
         assert!(peers.agreement(clocks_at(1, 0)).ageing_time(true_time(1)) <= true_time(1));
     }
+}
+
+#[test]
+fn a_new_node_waits_for_a_jump_that_most_nodes_distrust() {
+    const MINUTE_MS: i64 = 60_000;
+    // The local clock, the minutes that each peer distrusts of its clock at minute 120, the minutes that the local node
+    // must then distrust, and whether a peer confirms the local time.
+    let cases: [(i64, &[i64], i64, bool); 5] = [
+        (120, &[120, 120], 120, false),
+        (120, &[120, 120, 120], 120, false),
+        (120, &[120, 0], 0, true),
+        (120, &[0, 0], 0, true),
+        (0, &[120, 120], 0, false),
+    ];
+    for (local, distrusted, expected, is_confirmed) in cases {
+        let now = clocks_at(0, local);
+        let mut peers = PeerClocks::default();
+        for (id, minutes) in (2..).zip(distrusted) {
+            peers.record(
+                now,
+                BrokerId(id),
+                ClockReport { wall: true_time(120), untrusted_ms: minutes * MINUTE_MS },
+            );
+        }
+        assert_eq!(peers.untrusted_by_majority_ms(now, 0), expected * MINUTE_MS, "{local} {distrusted:?}");
+        assert_eq!(peers.is_confirmed_by_peer(now), is_confirmed, "{local} {distrusted:?}");
+        assert_eq!(peers.untrusted_by_majority_ms(clocks_at(1, local), 0), 0, "stale reports delay nothing");
+    }
+}
+
+#[test]
+fn a_doubted_downtime_is_a_pending_jump() {
+    let mut detector = ClockJumpDetector::new(clocks_at(0, 0));
+    let jump = detector.restore(clocks_at(0, 0), true_time(-11), GAP_MAX);
+    assert_eq!(detector.pending_jump(), None);
+    detector.doubt_downtime();
+    assert!(jump.is_some() && detector.pending_jump() == jump);
 }

@@ -226,7 +226,7 @@ fn hello_decoding_waits_for_more_bytes_only_while_the_prefix_is_valid() {
 
 #[test]
 fn link_messages_of_a_later_release_are_skipped() {
-    let later = Frame::new(FrameKind::Link, 0, vec![8, 1, 2]);
+    let later = Frame::new(FrameKind::Link, 0, vec![9, 1, 2]);
     assert_eq!(LinkMessage::decode(&later), Ok(None));
     let newer = Frame::new(FrameKind::Link, 1, vec![0]);
     assert_eq!(LinkMessage::decode(&newer), Ok(None));

@@ -21,6 +21,7 @@ use crate::listener::Stream;
 use crate::output::ResponseWriter;
 use crate::reply::ReplyPart;
 use highwater_client::Dial;
+use highwater_core::ageing::ClockReport;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     AcceptedHandshake, FrameError, FrameFormat, FrameKind, HandshakeRejection, LinkMessage, PeerAddress,
@@ -155,6 +156,8 @@ pub(super) struct PeerLink<T> {
     report_time_at: Option<Instant>,
     /// Whether this is a control connection that has received no frame yet.
     is_awaiting_peer_time: bool,
+    /// The part of the peer's next reported time that the peer does not trust.
+    untrusted_ms: i64,
     /// The number of the last [`LinkMessage::Route`] on this connection.
     route: u64,
     /// The highest such number on any connection of this class with the same process.
@@ -191,6 +194,7 @@ impl<T: Stream> PeerLink<T> {
             transport_started_at: shared.started_at,
             report_time_at: is_control.then_some(now),
             is_awaiting_peer_time: is_control,
+            untrusted_ms: 0,
             route: 0,
             newest_route,
             stream,
@@ -270,7 +274,12 @@ impl<T: Stream> PeerLink<T> {
             return;
         }
         self.report_time_at = Some(now + self.options.keep_alive_interval);
-        if let Some(wall) = self.handler.upgrade().and_then(|handler| handler.time_to_report()) {
+        if let Some(ClockReport { wall, untrusted_ms }) =
+            self.handler.upgrade().and_then(|handler| handler.time_to_report())
+        {
+            if untrusted_ms > 0 {
+                self.buffer_frame(LinkMessage::UntrustedTime(untrusted_ms).to_frame().into(), now);
+            }
             self.buffer_frame(LinkMessage::WallTime(wall).to_frame().into(), now);
         }
     }
@@ -419,10 +428,12 @@ impl<T: Stream> PeerLink<T> {
                     sink.report_address(peer, to);
                 }
             }
+            LinkMessage::UntrustedTime(ms) => self.untrusted_ms = ms,
             LinkMessage::WallTime(wall) => {
                 self.is_awaiting_peer_time = false;
+                let report = ClockReport { wall, untrusted_ms: std::mem::take(&mut self.untrusted_ms) };
                 if let Some(handler) = self.handler.upgrade() {
-                    handler.on_peer_time(self.peer.id, Some(wall));
+                    handler.on_peer_time(self.peer.id, Some(report));
                 }
             }
             LinkMessage::Probe { challenger } => {

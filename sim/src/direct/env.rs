@@ -11,7 +11,7 @@ use super::oracles::oracle_state::OracleState;
 use super::queue::{EventQueue, MICRO, MILLI, SimTime};
 use super::trace::RunTrace;
 use crate::shared::rng::Rng;
-use highwater_core::ageing::{ClockJumpDetector, PeerClocks};
+use highwater_core::ageing::{ClockJumpDetector, ClockReport, PeerClocks};
 use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_core::coordinator::share_state::ShareStateReply;
@@ -315,7 +315,11 @@ impl SimEnv {
             let now = self.clock();
             let mut peer_clocks = PeerClocks::default();
             for (id, _) in (1..).zip(skews_ms).filter(|(_, ms)| **ms == 0) {
-                peer_clocks.record(now, highwater_core::ids::BrokerId(id), self.true_clock().wall);
+                peer_clocks.record(
+                    now,
+                    highwater_core::ids::BrokerId(id),
+                    ClockReport::trusted(self.true_clock().wall),
+                );
             }
             return peer_clocks.agreement(now).ageing_time(now.wall);
         }

@@ -53,7 +53,7 @@ impl ClockJumpMonitor {
 
     /// Logs a warning, once per clock jump, if the jump delays retention. That is the case if a leader among
     /// `partitions` has records that have expired by the wall clock, while the node does not trust that clock
-    /// yet.
+    /// yet. An unconfirmed downtime then also becomes a health finding.
     pub(super) fn warn_if_retention_delayed(
         &mut self,
         context: &MaintenanceContext,
@@ -62,15 +62,15 @@ impl ClockJumpMonitor {
         let clock = &context.shell.clock;
         // A clock that the other nodes contradict has a warning of its own.
         let agreement = clock.agreement();
-        if self.is_delay_logged
-            || matches!(agreement, ClockAgreement::Skewed { .. })
-            || clock.is_wall_clock_trusted()
-        {
+        if matches!(agreement, ClockAgreement::Skewed { .. }) || clock.is_wall_clock_trusted() {
             return;
         }
         let wall = clock.timestamp();
         let delayed = partitions.iter().filter(|partition| has_expired_records_at(partition, wall)).count();
-        if delayed > 0 {
+        if delayed > 0 && agreement == ClockAgreement::Agreed {
+            clock.doubt_unconfirmed_downtime();
+        }
+        if delayed > 0 && !self.is_delay_logged {
             self.is_delay_logged = true;
             if agreement == ClockAgreement::Unknown {
                 return tracing::warn!(

@@ -51,8 +51,9 @@ impl Node {
         }
         let jump = self.clock().pending_jump()?;
         let direction = if jump.ahead_ms > 0 { "ahead" } else { "back" };
+        let or_downtime = if jump.ahead_ms > 0 { " (or it was stopped for that long)" } else { "" };
         let problem = format!(
-            "its clock has jumped {} min {direction}, and it will trust the new time after highwater.clock.jump.wait.ms",
+            "its clock has jumped {} min {direction}{or_downtime}, and it will trust the new time after highwater.clock.jump.wait.ms",
             minutes(jump.ahead_ms)
         );
         let remedy =

@@ -1,9 +1,10 @@
 //! Passes the times that peers report to the node's clock, and logs when that clock disagrees with them.
 
 use crate::runtime::clock::Clock;
+use highwater_core::ageing::ClockReport;
 use highwater_core::ids::BrokerId;
 use highwater_core::sync::Mutex;
-use highwater_core::time::{Instant, Timestamp};
+use highwater_core::time::Instant;
 use std::time::Duration;
 
 /// How long a disagreement lasts before it is logged. A correct clock has no majority either, for as long as the
@@ -28,8 +29,8 @@ impl ClockSkewMonitor {
         Self { clock, state: Mutex::new(SkewLogState::Agreed) }
     }
 
-    pub(super) fn record(&self, peer: BrokerId, wall: Option<Timestamp>) {
-        self.clock.record_peer_time(peer, wall);
+    pub(super) fn record(&self, peer: BrokerId, report: Option<ClockReport>) {
+        self.clock.record_peer_time(peer, report);
         let now = self.clock.mono();
         let skew_ms = self.clock.skew_ms();
         let mut state = self.state.lock();

@@ -27,12 +27,13 @@ pub use network::{over, over_with};
 
 use crate::runtime::clock::Clock;
 use clocks::ClockSkewMonitor;
+use highwater_core::ageing::ClockReport;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::BrokerRegistration;
 use highwater_core::quorum::AddressListing;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
-use highwater_core::time::{Instant, Timestamp};
+use highwater_core::time::Instant;
 use highwater_core::transport::{
     ClusterCall, Frame, FrameKind, LinkEvent, LocalPeer, PEER_LISTENER, PayloadPart, PeerAddress,
     PeerHandler, PeerIdentity, PeerStatus, PeerTransport, SendError, TrafficClass,
@@ -396,12 +397,12 @@ impl PeerHandler for PeerDispatcher {
         self.known_addresses.lock().of_peer(peer).cloned().collect()
     }
 
-    fn time_to_report(&self) -> Option<Timestamp> {
-        Some(self.clock_skew.clock.unskipped().wall)
+    fn time_to_report(&self) -> Option<ClockReport> {
+        Some(self.clock_skew.clock.report())
     }
 
-    fn on_peer_time(&self, peer: BrokerId, wall: Option<Timestamp>) {
-        self.clock_skew.record(peer, wall);
+    fn on_peer_time(&self, peer: BrokerId, report: Option<ClockReport>) {
+        self.clock_skew.record(peer, report);
     }
 }
 

@@ -5,7 +5,9 @@
 //! real system skip time with a [`FastForward`].
 
 use super::background::{WeakWorkerNotifier, WorkerNotifier};
-use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJump, ClockJumpDetector, PeerClocks};
+use highwater_core::ageing::{
+    ClockAgreement, ClockEvent, ClockJump, ClockJumpDetector, ClockReport, PeerClocks,
+};
 use highwater_core::ids::BrokerId;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::millis;
@@ -198,7 +200,28 @@ impl Clock {
     pub(crate) fn ageing_time(&self) -> Timestamp {
         let now = self.uncorrected();
         let agreed_time = self.agreement().ageing_time(now.wall);
-        self.jump_detector.lock().ageing_time(now).min(agreed_time)
+        let untrusted_ms = self.untrusted_ms(now);
+        now.wall.minus_ms(untrusted_ms).min(agreed_time)
+    }
+
+    /// Returns how much of the wall time of `now` this node, or a majority of the nodes, distrusts after a jump.
+    fn untrusted_ms(&self, now: Now) -> i64 {
+        let local_ms = self.jump_detector.lock().untrusted_ms(now);
+        local_ms.max(self.peer_clocks().untrusted_by_majority_ms(self.unskipped(), local_ms))
+    }
+
+    /// Returns what the node tells its peers about its clock.
+    pub(crate) fn report(&self) -> ClockReport {
+        let untrusted_ms = self.jump_detector.lock().untrusted_ms(self.uncorrected());
+        ClockReport { wall: self.unskipped().wall, untrusted_ms }
+    }
+
+    /// Calls [`ClockJumpDetector::doubt_downtime`], unless a peer confirms this node's time.
+    pub(crate) fn doubt_unconfirmed_downtime(&self) {
+        let is_confirmed = self.peer_clocks().is_confirmed_by_peer(self.unskipped());
+        if !is_confirmed {
+            self.jump_detector.lock().doubt_downtime();
+        }
     }
 
     /// Returns the time that nodes compare. It excludes the skips of a [`FastForward`], which would make a report
@@ -212,12 +235,12 @@ impl Clock {
         self.peer_clocks.lock()
     }
 
-    /// Records the wall time of `peer`, or that it runs a release that reports none.
-    pub(crate) fn record_peer_time(&self, peer: BrokerId, wall: Option<Timestamp>) {
+    /// Records the clock `report` of `peer`, or that it runs a release that reports none.
+    pub(crate) fn record_peer_time(&self, peer: BrokerId, report: Option<ClockReport>) {
         let mut peer_clocks = self.peer_clocks();
         let now = self.unskipped();
-        if let Some(wall) = wall {
-            peer_clocks.record(now, peer, wall);
+        if let Some(report) = report {
+            peer_clocks.record(now, peer, report);
         } else {
             peer_clocks.remove(peer);
             peer_clocks.stop_waiting();
@@ -244,9 +267,11 @@ impl Clock {
 
     /// Whether the wall clock is within one minute of the time that the monotonic clock predicts for it. After
     /// a jump, the result is `false` until the wall clock jumps back or `check_for_jump` accepts the new time
-    /// as correct. In a cluster, a majority of the nodes must also agree with the clock.
+    /// as correct. In a cluster, a majority of the nodes must also agree with the clock, and trust it.
     pub(crate) fn is_wall_clock_trusted(&self) -> bool {
-        self.agreement().is_trusted() && self.jump_detector.lock().is_trusted(self.uncorrected())
+        let now = self.uncorrected();
+        let has_not_jumped = self.jump_detector.lock().is_trusted(now);
+        self.agreement().is_trusted() && has_not_jumped && self.untrusted_ms(now) == 0
     }
 
     /// Compares the wall clock with the monotonic clock, to detect jumps of the wall clock. If the wall clock
