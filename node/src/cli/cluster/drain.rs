@@ -275,8 +275,9 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
     let assigned: SortedSet<PartitionName> = assigned.map(Partition::name).collect();
-    let racks: spread::BrokerRacks =
-        brokers.into_iter().map(|broker| (broker.broker_id, broker.rack)).collect();
+    // A stopped broker gives its rack no redundancy.
+    let counted = brokers.into_iter().filter(|broker| broker.broker_id == node || !broker.is_fenced);
+    let racks: spread::BrokerRacks = counted.map(|broker| (broker.broker_id, broker.rack)).collect();
     let is_broker = racks.contains_key(&node);
     if assigned.is_empty() && !is_broker {
         return decommission_controller(client, node, args.dry_run.mode()).await;
@@ -505,8 +506,8 @@ fn last_of_rack_warning(racks: &spread::BrokerRacks, node: i32) -> Option<String
     let remaining: SortedSet<&str> = others.map(|(_, rack)| rack.as_deref()).collect::<Option<_>>()?;
     (!remaining.contains(&rack) && remaining.len() < REDUNDANT_RACKS_MIN).then(|| {
         format!(
-            "node {node} is the last broker of rack {rack}: with only {} left, the failure of one rack can stop \
-             the quorum and writes with acks=all\n  Add nodes so that three racks remain.",
+            "node {node} is the last broker of rack {rack}, apart from stopped ones: with only {} left, the failure of one rack can stop \
+             the quorum and writes with acks=all\n  Add or start nodes so that three racks remain.",
             count(remaining.len() as u64, "rack", "racks")
         )
     })

@@ -277,7 +277,9 @@ pub(super) async fn check_arrived(client: &Client, moves: &[Move]) -> Result<(),
         return Ok(());
     }
     let diverted = format_name_list(&diverted);
-    Err(CliError::new(format!("another command has cancelled or replaced the move of {diverted}")))
+    Err(CliError::new(format!(
+        "another command has cancelled or replaced the move of {diverted}; repeat this command once the other has ended"
+    )))
 }
 
 #[cfg(test)]

@@ -65,7 +65,8 @@ async fn log_while_waiting(node: &Node) -> Infallible {
             }
             None => tracing::warn!(
                 "not ready: no active controller is known; a majority of the controllers has to run and be reached, \
-                 and all of them at the first start of a cluster. \
+                 and all of them at the first start of a cluster. If the controllers have moved, put their current \
+                 addresses into --initial-controllers. \
                  If most of them are gone for good, stop a node that has survived, and run `highwater cluster \
                  recover-quorum --data-dir DIR` on it"
             ),
