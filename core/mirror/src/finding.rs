@@ -12,6 +12,10 @@ use std::fmt;
 /// `merge_findings` returns. It summarises the rest in one finding per severity.
 const FINDINGS_MAX: usize = 100;
 
+/// The text of a summary, before and after its number of findings.
+const SUMMARY_START: &str = "There are ";
+const SUMMARY_END: &str = " more such findings. They are listed once you have resolved others.";
+
 /// The placeholder name of the mirror that `highwater mirror check` simulates without creating it. The name
 /// appears in the commands that the check suggests to the operator.
 pub const PREVIEW_NAME: &str = "NAME";
@@ -227,6 +231,11 @@ impl MirrorFinding {
         self.text == MOVED_EARLIER
     }
 
+    /// Returns the number of findings that this one stands for, if it is a summary from [`merge_findings`].
+    fn summarised_count(&self) -> Option<usize> {
+        self.text.strip_prefix(SUMMARY_START)?.split_once(SUMMARY_END)?.0.parse().ok()
+    }
+
     /// Whether this finding says that its mirror has `--standby`.
     pub(crate) fn is_standby_note(&self) -> bool {
         self.text == STANDBY_NOTE
@@ -284,6 +293,9 @@ pub fn escalate_for_standby(findings: &mut [MirrorFinding], copies: &SortedSet<S
 /// one summary per verdict and decision, which affects the same topics.
 pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<MirrorFinding> {
     let mut by_text: SortedMap<_, SortedSet<String>> = SortedMap::new();
+    // Summaries from an earlier merge may have equal texts, and must be added up instead.
+    let (mut overflow, findings): (Vec<_>, Vec<_>) =
+        findings.into_iter().partition(|it| it.summarised_count().is_some());
     for MirrorFinding { verdict, topics, text, has_topic_prefix } in findings {
         by_text.entry((Reverse(verdict), text, has_topic_prefix)).or_default().extend(topics);
     }
@@ -291,16 +303,15 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
         Vec::from_iter(by_text.into_iter().map(|((Reverse(verdict), text, has_topic_prefix), topics)| {
             MirrorFinding { verdict, topics: topics.into_iter().collect(), text, has_topic_prefix }
         }));
-    let mut overflow = merged.split_off(merged.len().min(FINDINGS_MAX));
+    overflow.extend(merged.split_off(merged.len().min(FINDINGS_MAX)));
     merged.extend(overflow.extract_if(.., |it| {
         it.text == STANDBY_NOTE || it.text == STANDBY_SUSPENDED || it.text.starts_with(STANDBY_NOT_COPYING)
     }));
     overflow.sort_by_cached_key(|finding| (Reverse(finding.verdict), finding.decision()));
     for same_verdict in overflow.chunk_by(|a, b| a.verdict == b.verdict && a.decision() == b.decision()) {
-        let mut summary = MirrorFinding::new(
-            same_verdict[0].verdict,
-            format!("There are {} more such findings.", same_verdict.len()),
-        );
+        let count: usize = same_verdict.iter().map(|it| it.summarised_count().unwrap_or(1)).sum();
+        let mut summary =
+            MirrorFinding::new(same_verdict[0].verdict, format!("{SUMMARY_START}{count}{SUMMARY_END}"));
         if let Some(decision) = same_verdict[0].decision() {
             summary = summary.needing(decision);
         }

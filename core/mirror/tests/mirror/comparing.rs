@@ -344,6 +344,8 @@ fn summarised_findings_still_block_their_topics() {
     assert_eq!(merge_findings(notes.clone())[0].to_string(), "a, b: the same.");
     let all = merge_findings((0..300).map(finding).chain(notes));
     assert_eq!(all.len(), 102);
+    let twice = merge_findings(all.iter().cloned().chain(merge_findings((300..600).map(finding))));
+    assert!(twice[100].to_string().starts_with("There are 500 more"), "{}", twice[100]);
     for number in 0..300 {
         let for_topic = all.iter().filter_map(|it| it.restricted_to(|topic| topic == format!("t{number}")));
         assert_eq!(Vec::from_iter(for_topic.map(|it| it.verdict)), [FindingVerdict::Differs]);

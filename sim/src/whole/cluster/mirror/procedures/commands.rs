@@ -94,7 +94,7 @@ async fn preview(session: &mut OperatorSession) -> Checked {
     };
     check_equal("the number of findings", findings.len(), FINDINGS_MAX + 1)?;
     session.findings.expect(Note, "cmd-a: the setting vendor. ... stays behind");
-    session.findings.expect(Note, "There are 5 more such findings. [\"cmd-a\"]");
+    session.findings.expect(Note, "There are 5 more such findings. ... [\"cmd-a\"]");
     session.findings.check(&findings)?;
     session.findings.resolve_all();
     let image = session.image(Target).await;
