@@ -193,7 +193,7 @@ impl SyncDraft<'_> {
         let removed = Vec::from_iter(copied_acls.filter(|acl| !desired.contains(*acl)).cloned());
 
         for acl in deleted {
-            self.findings.push(self.deletion_finding(&acl, &access));
+            self.findings.push(self.deletion_finding(&acl, topics, &access));
         }
         let removed = self.withhold_removals(removed, all_source_acls, excluded, topics, &access);
         let changes = guard.admit(self, new, removed);
@@ -227,12 +227,26 @@ impl SyncDraft<'_> {
     }
 
     /// Reports a copied ACL that an operator has deleted. Deleting an applied block was itself a decision.
-    fn deletion_finding(&self, acl: &Acl, access: &AccessComparison<'_>) -> MirrorFinding {
+    fn deletion_finding(
+        &self,
+        acl: &Acl,
+        topics: &TargetTopics,
+        access: &AccessComparison<'_>,
+    ) -> MirrorFinding {
         const CAUSE: &str = "This ACL was deleted here";
         let is_decided = acl.permission == Permission::Deny
             && self.inherited_rules.contains(&CopiedRule::AppliedBlock(acl.clone()));
         match access.decision(acl, CAUSE) {
             Some(finding) if access.has_earlier_attempt && !is_decided => finding,
+            Some(finding) if topics.has_topic_in_use() && !is_decided => {
+                let text = format!(
+                    "{CAUSE}: {acl}. Access to {} therefore differs from the source. If that is not intended, set the \
+                     ACL for those topics with `highwater acl {}`.",
+                    format_name_list(&finding.topics),
+                    acl.permission.name()
+                );
+                MirrorFinding::new(FindingVerdict::Note, text).with_topics(&finding.topics)
+            }
             _ => MirrorFinding::new(FindingVerdict::Excluded, format!("{CAUSE}: {acl}.")),
         }
     }
@@ -571,7 +585,8 @@ impl SyncDraft<'_> {
         );
         if !unrelated_covered.is_empty() {
             let sentence = format!(
-                "Copied ACLs also apply to topics that are not mirrored: {}. --exclude-acls leaves ACLs out.",
+                "Copied ACLs also apply to topics that are not mirrored: {}. --exclude-acls leaves ACLs out. A grant that also \
+                 covers a copy ends when the source revokes it, so give the clients of those topics their own.",
                 format_name_list(&Vec::from_iter(unrelated_covered))
             );
             self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));

@@ -109,7 +109,7 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             }
             CopiedRule::MigratedName(name) => report(FORGOTTEN_TOPICS, name.clone()),
             CopiedRule::SavedSetting(topic, ..) => {
-                report("Topics that lose their saved settings", topic.clone())
+                report("Topics that lose their saved settings", topic.clone());
             }
             CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
             CopiedRule::MigratedWithoutAcls(name) => {

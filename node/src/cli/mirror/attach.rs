@@ -90,7 +90,7 @@ fn human(attached: &Attached<'_>) -> String {
     if attached.offsets.is_empty() {
         return format!(
             "nothing to attach: each selected topic of {groups} follows the source already, or is writable here and keeps \
-             its position"
+             its position. To end a trial in a writable topic, name that topic with --topic"
         );
     }
     let format_offset = |offset: Option<i64>| offset.map_or("none".to_owned(), |offset| offset.to_string());

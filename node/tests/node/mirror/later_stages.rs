@@ -36,3 +36,17 @@ fn a_stage_without_acls_keeps_later_stages_from_copying_broad_grants() {
         assert!(acls.contains("billing") && !acls.contains("legacy"), "{acls}");
     });
 }
+
+#[test]
+fn a_later_stage_names_the_topics_that_lack_a_deleted_grant() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+        old.run_ok("acl allow --user shop --operation write --topic *");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        new.run_ok("acl remove --user shop");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 0, "Access to refunds therefore differs from the source");
+    });
+}
