@@ -321,6 +321,9 @@ pub enum MirrorBrokerRequest {
     LogStarts(Vec<TopicPartition>),
     /// Queries the clients that are fetching the named topics from the broker. Needs level 8.
     Readers(Vec<String>),
+    /// A coordinator's notice to the active controller that a client has deleted a group's offsets in these promoted
+    /// topics. Needs level 8.
+    ReleaseOffsets(String, Vec<TopicId>),
 }
 
 /// How a coordinator stores the offsets that a mirror sends.
@@ -347,7 +350,7 @@ pub enum MirrorBrokerReply {
     NotFromController,
     /// The offsets and activity of the queried groups in the mirror's topics, or a Kafka error code.
     GroupStatuses(Result<Vec<MirroredGroupStatus>, i16>),
-    /// Whether the controller has committed a `DiscardSavedOffsets` request.
+    /// Whether the controller has committed a `DiscardSavedOffsets` or `ReleaseOffsets` request.
     Discarded(bool),
     /// The reply to `LastBatches`, with `None` where the broker has found no batch.
     LastBatches(Vec<(TopicPartition, Option<BatchFingerprint>)>),

@@ -7,12 +7,13 @@ use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection, MirrorScope}
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics, source_record};
 use crate::rollback::{
-    entries_of, is_awaiting_restore, offsets_left_at_source, pending_of_source, removal_record, source_topic,
+    entries_of, is_awaiting_restore, key_for, offsets_left_at_source, pending_of_source, removal_record,
+    source_topic,
 };
 use crate::selection::{MirrorSelection, TopicDecision, selection_of};
 use crate::{doubtful_offsets, idle_groups};
 use highwater_core::coordinator::group::MirroredGroupStatus;
-use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::ids::{Offset, PartitionIndex, TopicId};
 use highwater_core::metadata::{
     CommitOrigin, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState,
     SourceRecord, Topic,
@@ -476,6 +477,17 @@ pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> 
         source_record(SourceRecord::Offsets(key.clone(), marker))
     });
     records.collect()
+}
+
+/// Plans to forget the offsets that `group` left at the source in the topic `id`, after a client has deleted the group's
+/// own. The mirror that promoted the topic then copies the source's offsets again. Returns `None` if there is no such
+/// mirror or entry.
+pub fn release_left_offsets(image: &MetadataImage, group: &str, id: TopicId) -> Option<Record> {
+    let is_promoted = image.mirrors().topic(id)?.phase.is_writable();
+    let key = key_for(image, id, group, CommitOrigin::Source)?;
+    let left = offsets_left_at_source(image, &key)?;
+    let is_released = is_promoted && left.copy_id == id && left.state != SavedOffsetsState::GroupDeleted;
+    is_released.then(|| removal_record(&key))
 }
 
 /// Plans to remove the entries of restored offsets that a client has since deleted or reset in the copy. After a

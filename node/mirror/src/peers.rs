@@ -112,6 +112,13 @@ impl MirrorService {
                 let committed = self.commit(|image| Ok((saved_offsets::discard_deleted(image, &groups), ())));
                 MirrorBrokerReply::Discarded(committed.await.is_ok())
             }
+            MirrorBrokerRequest::ReleaseOffsets(group, topics) => {
+                let committed = self.commit(|image| {
+                    let release = |id: &_| saved_offsets::release_left_offsets(image, &group, *id);
+                    Ok((topics.iter().filter_map(release).collect(), ()))
+                });
+                MirrorBrokerReply::Discarded(committed.await.is_ok())
+            }
             MirrorBrokerRequest::LastBatches(ranges) => self.read_last_batches(ranges).await,
             MirrorBrokerRequest::LogStarts(ids) => MirrorBrokerReply::LogStarts(
                 ids.into_iter().filter_map(|id| Some((id, self.host.log_start(id)?))).collect(),

@@ -88,10 +88,11 @@ impl MirrorService {
         reply
     }
 
-    /// Has the active controller discard the saved offsets of deleted groups. Returns whether it has confirmed that.
-    pub async fn discard_saved_offsets(self: &Arc<Self>, groups: Vec<String>) -> bool {
+    /// Sends the active controller a coordinator's `request` to discard saved offsets. Returns whether the controller has
+    /// confirmed that.
+    pub async fn notify_controller(self: &Arc<Self>, request: MirrorBrokerRequest) -> bool {
         let Some(controller) = self.host.active_controller() else { return false };
-        let requests = vec![(controller, MirrorBrokerRequest::DiscardSavedOffsets(groups))];
+        let requests = vec![(controller, request)];
         self.send_requests(requests, SAVE_TIMEOUT).await == [Some(MirrorBrokerReply::Discarded(true))]
     }
 

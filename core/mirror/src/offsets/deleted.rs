@@ -24,9 +24,11 @@ impl TargetOffsets<'_> {
             let reason = "was deleted here, so it gets no offsets until it commits at the source again";
             return Some(pair.withheld_offsets_note(reason));
         }
-        // In a mirror's own topic, `group delete-offsets` is the documented way to follow the source again.
+        // In a mirror's own topic, `group delete-offsets` is the documented way to follow the source again. For a consumer
+        // group it removes the entry, so the offsets have expired. Those of a share group never do.
         if pair.mirror_topic.is_some() {
-            return None;
+            let reason = "had offsets here, which have expired";
+            return (!pair.group.is_share).then(|| pair.withheld_offsets_note(reason));
         }
         // The decision names no topic, because `promote` would ignore one of an earlier stage.
         let note = pair.withheld_offsets_note("had offsets here, which were deleted or have expired");

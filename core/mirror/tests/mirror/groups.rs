@@ -12,7 +12,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_mirror::decision::Decision;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::offsets::{GroupOffsetTracker, SourceGroup, SourceOffset, TargetOffsets};
-use highwater_mirror::{plan, rollback};
+use highwater_mirror::{plan, rollback, saved_offsets};
 
 const GROUP: &str = "billing";
 
@@ -297,4 +297,17 @@ fn a_group_stays_excluded_from_the_topics_of_an_earlier_stage() {
         replace_mirror(&mut fixture.mirror, &mirror());
         assert_eq!(fixture.compare(Some(9), None), expected);
     }
+}
+
+#[test]
+fn offsets_in_a_promoted_topic_follow_the_source_again_after_a_deletion_but_not_after_their_expiry() {
+    let mut fixture = GroupFixture::new(false).move_to_target();
+    fixture.promote();
+    fixture.is_active_in_target = false;
+    assert_eq!(fixture.compare(Some(3), None), (None, Some(FindingVerdict::Note)));
+
+    let topic_id = fixture.mirror.id(0).topic_id;
+    let release = saved_offsets::release_left_offsets(&fixture.mirror.image, GROUP, topic_id);
+    commit_records(&mut fixture.mirror, Vec::from_iter(release));
+    assert_eq!(fixture.compare(Some(3), None), (Some(3), None));
 }

@@ -37,6 +37,7 @@ use highwater_core::metadata::ConfigResource;
 use highwater_core::metadata::{Controller, DescribeContext, Endpoint, MetadataImage, Plan, PlanContext};
 use highwater_core::security::{NODE, Resource, ResourceType, TokenSettings};
 use highwater_core::share::{BacklogOffsets, PartitionBacklog};
+use highwater_mirror::message::MirrorBrokerRequest;
 use highwater_protocol::messages::CreatableTopic;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use highwater_protocol::topics::TopicRef;
@@ -258,7 +259,13 @@ impl BrokerAccess {
 
     /// Discards the saved offsets of groups whose deletion the caller has authorized. Returns whether it succeeded.
     pub(super) async fn discard_mirrored_offsets(&self, groups: Vec<String>) -> bool {
-        self.node.mirrors().discard_saved_offsets(groups).await
+        self.node.mirrors().notify_controller(MirrorBrokerRequest::DiscardSavedOffsets(groups)).await
+    }
+
+    /// Lets a group follow the source again in `topics`, after a deletion of its offsets that the caller has authorized.
+    /// Returns whether it succeeded.
+    pub(super) async fn release_mirrored_offsets(&self, group: String, topics: Vec<TopicId>) -> bool {
+        self.node.mirrors().notify_controller(MirrorBrokerRequest::ReleaseOffsets(group, topics)).await
     }
 
     pub(super) fn pattern_workers(&self) -> &TimeSlicedPool {

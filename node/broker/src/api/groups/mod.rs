@@ -7,6 +7,7 @@
 mod assigned;
 mod offsets;
 mod patterns;
+mod released_offsets;
 mod share;
 mod share_offsets;
 mod transactional;

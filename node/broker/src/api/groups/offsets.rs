@@ -5,9 +5,10 @@
 //! carries only the id. The handlers fill in the missing part from the metadata image, and reject topics that
 //! the image does not contain.
 
+use super::released_offsets::ReleasedOffsets;
 use super::{OFFSETS, RequestCall, query_coordinator, query_named_group, sort_in_request_order};
-use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{Delete, Describe, Read};
+use crate::api::authorization::{BrokerAccess, CoordinatorAccess};
 use crate::partition::Partition;
 use crate::requests::response_collector::collect;
 use highwater_core::coordinator::WithDurability;
@@ -363,6 +364,15 @@ pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDe
         }
         response
     };
+    let released = ReleasedOffsets::of(&image, &request);
     let deletion = WithDurability { request: OffsetDelete(request), is_durable: has_durable_topic };
-    query_named_group(coordinator, deletion, call.responder, add_rejected);
+    let partition = coordinator.and_then(CoordinatorAccess::local_partition);
+    let (Some(released), Ok(partition)) = (released, partition) else {
+        return query_named_group(coordinator, deletion, call.responder, add_rejected);
+    };
+    let broker = call.broker.clone();
+    let responder = call.responder;
+    partition.request_coordinator(deletion, move |response| {
+        broker.spawn(released.notify_and_respond(broker.clone(), add_rejected(response), responder));
+    });
 }
