@@ -358,11 +358,10 @@ impl MirrorService {
             |error: SourceError| MirrorRejection::invalid(format!("The source cannot be read: {error}"));
         plan::check_options_supported(&self.host.image(), "`attach`")?;
         let (source, selection) = run.source().map_err(unreadable_error)?;
-        let _round_guard = run.syncing.round_state.lock().await;
+        let round_guard = run.syncing.round_state.lock().await;
         let reports = self.collect_reports(&run.name).await;
-        let target_groups = read_groups_of_all_stages(self, &run.name)
-            .await
-            .map_err(|_| MirrorRejection::retriable("A coordinator of groups does not answer."))?;
+        let target_groups =
+            read_groups_of_all_stages(self, &run.name).await.map_err(|_| coordinator_rejection())?;
         let read = source.named_groups(selection, ids).await.map_err(unreadable_error)?;
         let image = self.host.image();
         let target =
@@ -410,8 +409,40 @@ impl MirrorService {
                 )));
             }
             self.record_attach(run, scope, ids, &changes).await?;
+            // Holding the locks of two mirrors could deadlock.
+            drop(round_guard);
+            // By naming topics, the operator declares that the groups keep their offsets in all others.
+            if scope.topics.is_empty() {
+                self.record_attach_in_siblings(&run.name, ids).await?;
+            }
         }
         Ok(MirrorControlReply::Attached(attached))
+    }
+
+    /// Tells the other mirrors of the same source that the mirror `name` has attached the groups `ids`.
+    async fn record_attach_in_siblings(
+        self: &Arc<Self>,
+        name: &str,
+        ids: &[String],
+    ) -> Result<(), MirrorRejection> {
+        let image = self.host.image();
+        for sibling in image.mirrors().siblings(name) {
+            let run = self.current_run(sibling)?;
+            // A comparison that is in progress would overwrite the record.
+            let _round_guard = run.syncing.round_state.lock().await;
+            let groups = read_target_groups(self, sibling).await.map_err(|_| coordinator_rejection())?;
+            self.commit(|image| {
+                let target = TargetOffsets {
+                    image,
+                    mirror: sibling,
+                    reports: &PartitionReports::new(),
+                    groups: &groups,
+                };
+                Ok((Vec::from_iter(target.record_attached_elsewhere(ids)), ()))
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Resets the tracked offsets and conflicts of attached groups. That cannot wait, because the groups may start on
@@ -439,6 +470,10 @@ impl MirrorService {
         })
         .await
     }
+}
+
+fn coordinator_rejection() -> MirrorRejection {
+    MirrorRejection::retriable("A coordinator of groups does not answer.")
 }
 
 fn describe_replacements(target: TargetOffsets<'_>, change: &GroupOffsets) -> Vec<AttachedOffset> {

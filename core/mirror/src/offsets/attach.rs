@@ -4,9 +4,12 @@ use super::activity::SourcePresence;
 use super::excluded::StageExclusions;
 use super::{GroupOffsetTracker, GroupTopicOffsets, SourceGroup, TargetOffsets};
 use crate::message::{GroupOffsets, MirrorRejection, MirrorScope};
+use crate::plan::mirrored_topics;
 use crate::rollback::had_source_offsets;
 use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
+use crate::selection::selection_of;
 use highwater_core::ids::TopicPartition;
+use highwater_core::metadata::{MirrorRecord, OffsetConflict, Record};
 
 impl<'a> TargetOffsets<'a> {
     /// Returns the group's offsets in each topic whose stage has not excluded the group.
@@ -106,6 +109,26 @@ impl<'a> TargetOffsets<'a> {
         reason.map_or(Ok(GroupOffsets { group: id.clone(), is_share: false, offsets }), |reason| {
             Err(MirrorRejection::invalid(reason))
         })
+    }
+
+    /// Plans to record that the groups `ids` run at the source, because another mirror of that source has attached them.
+    /// Their own offsets in this mirror's copies may be from the same trial, so `promote` asks for a decision.
+    pub fn record_attached_elsewhere(&self, ids: &[String]) -> Option<Record> {
+        let selection = selection_of(self.image, self.mirror)?;
+        let before = self.image.mirrors().offset_conflicts(self.mirror);
+        let mut conflicts = (*before).clone();
+        let groups = ids.iter().filter(|id| selection.is_group_selected(id));
+        for group in groups.filter_map(|id| self.groups.get(id)) {
+            for (topic, copy) in mirrored_topics(self.image, self.mirror) {
+                let has_own_offsets = group.topics.get(&topic.id).is_some_and(|it| it.is_active_locally);
+                if has_own_offsets && !copy.phase.is_writable() {
+                    let key = (group.id.clone(), topic.name.to_string());
+                    conflicts.entry(key).or_insert(OffsetConflict::LastSeenAtSource);
+                }
+            }
+        }
+        let must_record = conflicts != *before && self.image.supports_redundancy();
+        must_record.then(|| Record::Mirror(MirrorRecord::OffsetConflicts(self.mirror.to_owned(), conflicts)))
     }
 
     /// Whether a group has a position in the target, and the source no longer has the offsets that it left there.

@@ -6,8 +6,10 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{self, note};
+use highwater_core::text::shell_quote;
 use highwater_mirror::message::{AttachedOffset, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
+use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use serde::Serialize;
 
@@ -59,12 +61,12 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
     } else {
         MirrorControlRequest::AttachTopics { scope: scope.clone(), groups, execute: args.execute }
     };
-    let (offsets, points) = args.connect.run(|client| async move {
+    let (offsets, points, mirrors) = args.connect.run(|client| async move {
         let reply = controller::send_scoped(&client, "attach", scope, command).await?;
         let MirrorControlReply::Attached(offsets) = reply else { return Err(controller::unexpected()) };
         let mut topics = Vec::from_iter(offsets.iter().map(|offset| offset.topic.clone()));
         topics.dedup();
-        Ok((offsets, controller::promotion_points(&client, topics).await))
+        Ok((offsets, controller::promotion_points(&client, topics).await, controller::all(&client).await?))
     })?;
     let attached = Attached {
         mirror: &args.name,
@@ -82,7 +84,29 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
     if !attached.offsets.is_empty() {
         note("a group keeps its own position in any promoted topic that is not listed");
     }
+    if args.topics.is_empty() {
+        other_mirror_notes(args, &mirrors).into_iter().for_each(note);
+    }
     Ok(())
+}
+
+/// Names the other mirrors of the same source in whose copies the groups keep their own offsets.
+fn other_mirror_notes(args: &AttachArgs, mirrors: &[MirrorStatus]) -> Vec<String> {
+    let Some(attached) = mirrors.iter().find(|it| it.name == args.name) else { return Vec::new() };
+    let is_sibling =
+        |it: &&MirrorStatus| it.name != attached.name && it.mirror.cluster_id == attached.mirror.cluster_id;
+    let mut notes = Vec::new();
+    for sibling in mirrors.iter().filter(is_sibling).filter(|it| !it.copies().is_empty()) {
+        for group in args.groups.iter().filter(|group| sibling.moved_groups.contains(group)) {
+            notes.push(format!(
+                "the group {group} keeps its own offsets in the topics of the mirror {0}; to end a trial there, too, \
+                 run `highwater mirror attach {0} {1} --execute`",
+                sibling.name,
+                shell_quote(group)
+            ));
+        }
+    }
+    notes
 }
 
 fn human(attached: &Attached<'_>) -> String {

@@ -599,3 +599,24 @@ fn a_second_attempt_does_not_copy_a_late_block_together_with_another_users_grant
         assert!(!acls.contains("deny"), "{acls}");
     });
 }
+
+#[test]
+fn a_trial_that_ends_in_one_mirror_needs_a_decision_in_the_other() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders");
+        new.run_ok(&format!(
+            "mirror create second --from {} --interval 100ms --wait --topics refunds",
+            old.address
+        ));
+        commit(new, 6);
+        commit_refunds(new, 6);
+        new.run_ok("mirror verify second");
+        new.assert_output("mirror attach old billing --execute", 0, "mirror attach second billing --execute");
+        new.assert_output("mirror promote second", 1, "--accept offsets");
+        new.run_ok("mirror attach second billing --execute");
+        for mirror in ["old", "second"] {
+            new.run_ok(&format!("mirror promote {mirror}"));
+        }
+    });
+}
