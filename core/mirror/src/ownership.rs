@@ -37,6 +37,8 @@ struct OtherSources {
     has_topic: bool,
     /// The ACLs that their mirrors and histories record.
     acls: SortedSet<Acl>,
+    /// The grants among their ACLs that an operator has deleted.
+    revoked_grants: Vec<Acl>,
     /// The [`CopiedRule::Value`] entries of their mirrors and histories.
     values: SortedSet<CopiedRule>,
 }
@@ -64,12 +66,19 @@ impl OtherSources {
         }
         let values =
             rules.iter().copied().filter(|rule| matches!(rule, CopiedRule::Value(..))).cloned().collect();
+        let revoked_grants = rules.iter().filter_map(|rule| revoked_grant(image, rule)).cloned().collect();
         let acls = rules.into_iter().filter_map(|rule| match rule {
             CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl.clone()),
             _ => None,
         });
-        Self { has_topic, acls: acls.collect(), values }
+        Self { has_topic, acls: acls.collect(), revoked_grants, values }
     }
+}
+
+/// Returns the grant that `rule` records, if an operator has deleted it.
+pub(crate) fn revoked_grant<'a>(image: &MetadataImage, rule: &'a CopiedRule) -> Option<&'a Acl> {
+    let (CopiedRule::Acl(acl) | CopiedRule::RevokedGrant(acl)) = rule else { return None };
+    (acl.permission == Permission::Allow && !image.security().acls.contains(acl)).then_some(acl)
 }
 
 /// The cluster that controls an ACL.
@@ -241,6 +250,11 @@ impl TargetTopics {
 
     pub(crate) fn is_recorded_by_other_source(&self, acl: &Acl) -> bool {
         self.other_sources.acls.contains(acl)
+    }
+
+    /// Iterates over the grants of other sources that an operator has deleted.
+    pub(crate) fn revoked_grants_of_other_sources(&self) -> impl Iterator<Item = &Acl> {
+        self.other_sources.revoked_grants.iter()
     }
 
     /// Says why topics that did not come from this source may depend on `acl`.

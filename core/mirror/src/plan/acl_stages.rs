@@ -8,7 +8,7 @@ use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
+use crate::ownership::{AclOwner, TargetTopics, TopicOrigin, revoked_grant};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
@@ -25,6 +25,11 @@ fn is_part_of_grant(part: &Acl, grant: &Acl) -> bool {
     [part, grant].iter().all(|acl| acl.permission == Permission::Allow)
         && narrower_by_name(grant, part) == Some(part)
         && grant.includes(part)
+}
+
+/// Whether the `revoked` grant gave access to `topic` to a user to whom `grant` applies.
+fn has_given_access(revoked: &Acl, grant: &Acl, topic: &str) -> bool {
+    revoked.resource_type == ResourceType::Topic && shares_user(revoked, grant) && revoked.covers_name(topic)
 }
 
 impl SyncDraft<'_> {
@@ -91,18 +96,10 @@ impl SyncDraft<'_> {
 
     /// Iterates over the copied grants that an operator has deleted.
     fn revoked_grants(&self) -> impl Iterator<Item = &Acl> {
-        self.copied_rules.iter().chain(self.copied_by_siblings.iter()).filter_map(|rule| {
-            let (CopiedRule::Acl(acl) | CopiedRule::RevokedGrant(acl)) = rule else { return None };
-            (acl.permission == Permission::Allow && !self.image().security().acls.contains(acl))
-                .then_some(acl)
-        })
-    }
-
-    /// Whether an operator has deleted a copied grant on `topic` of a user to whom `grant` applies.
-    fn has_revoked_grant(&self, grant: &Acl, topic: &str) -> bool {
-        self.revoked_grants().any(|acl| {
-            acl.resource_type == ResourceType::Topic && shares_user(acl, grant) && acl.covers_name(topic)
-        })
+        self.copied_rules
+            .iter()
+            .chain(self.copied_by_siblings.iter())
+            .filter_map(|rule| revoked_grant(self.image(), rule))
     }
 
     /// Returns a finding if `grant` would give back access that an operator has revoked. Promoted topics are left to
@@ -140,7 +137,8 @@ impl SyncDraft<'_> {
 
     /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
     /// `--no-acls` or with a deleted or forgotten mirror, or in which an operator has revoked the principal's access.
-    /// The same applies to a topic of the target that has ACLs of its own.
+    /// The same applies to a topic of the target that has ACLs of its own, or in which an operator has revoked another
+    /// source's grant.
     fn opening_grant_finding(
         &self,
         grant: &Acl,
@@ -150,7 +148,8 @@ impl SyncDraft<'_> {
     ) -> Option<MirrorFinding> {
         let mut opened = topics.covered_by(grant, TopicOrigin::Promoted);
         opened.retain(|name| {
-            let is_protected = topics.is_of_earlier_stage(name) || self.has_revoked_grant(grant, name);
+            let is_protected = topics.is_of_earlier_stage(name)
+                || self.revoked_grants().any(|it| has_given_access(it, grant, name));
             let is_migrated = is_protected && self.image().topic(name).is_some();
             self.has_moved_without_acls(name) || (is_migrated && access.would_open(grant, name, source_acls))
         });
@@ -161,8 +160,9 @@ impl SyncDraft<'_> {
         let reason = if opened.is_empty() {
             opened = topics.covered_by(grant, TopicOrigin::Unrelated);
             opened.retain(|name| {
-                self.has_own_acl(&narrow_to_topic(grant, name), source_acls, topics)
-                    && access.would_open(grant, name, source_acls)
+                let is_protected = self.has_own_acl(&narrow_to_topic(grant, name), source_acls, topics)
+                    || topics.revoked_grants_of_other_sources().any(|it| has_given_access(it, grant, name));
+                is_protected && access.would_open(grant, name, source_acls)
             });
             "this cluster protects with its own ACLs"
         } else if opened.iter().all(|name| self.has_moved_without_acls(name)) {

@@ -347,6 +347,16 @@ fn an_acl_that_another_source_has_too_stays_and_needs_a_decision() {
 }
 
 #[test]
+fn a_second_source_does_not_restore_a_revoked_grant() {
+    let acls = [grant("*")];
+    let mut fixture = with_authorizer(first_stage(&[]));
+    migrate_other_source(&mut fixture, &acls);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(grant("*"), false))]);
+    let findings = check_later_stage(&mut fixture, &acls, &[]);
+    assert!(findings.contains("would also open pay") && findings.contains("--accept acls"), "{findings}");
+}
+
+#[test]
 fn shared_subjects_and_quotas_stay_while_another_source_has_a_topic() {
     let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
     let mut fixture = first_stage(&[]);
