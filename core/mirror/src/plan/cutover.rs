@@ -18,8 +18,8 @@ use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, Partitio
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
 
 /// Returns the topics that `promote` makes writable. If `scope` lists no topics, omits those that a vendor's
-/// own software writes, because they never stop growing, unless `--topics` names them. Rejects the scope if
-/// that leaves no topic.
+/// own software writes, because they never stop growing, unless `--topics` names them. Also omits the copies that
+/// a later `--exclude-topics` matches, because their producers stay at the source. Rejects the scope if that leaves no topic.
 pub fn promotion_scope(
     image: &MetadataImage,
     scope: &MirrorScope,
@@ -28,8 +28,9 @@ pub fn promotion_scope(
     let topics = topics_in_scope(image, scope)?;
     let has_mirror_maker = topics.iter().any(|(topic, _)| is_mirror_maker_topic(&topic.name));
     let is_included = |(topic, mirror_topic): &&MirroredTopic<'_>| {
-        mirror_topic.phase.is_writable()
-            || selection.vendor_unless_named(&topic.name, has_mirror_maker).is_none()
+        let is_left_out = selection.is_topic_excluded(&topic.name)
+            || selection.vendor_unless_named(&topic.name, has_mirror_maker).is_some();
+        mirror_topic.phase.is_writable() || !is_left_out
     };
     let names = Vec::from_iter(topics.iter().filter(is_included).map(|(topic, _)| topic.name.to_string()));
     if !scope.topics.is_empty() || names.len() == topics.len() {
@@ -37,7 +38,7 @@ pub fn promotion_scope(
     }
     if names.is_empty() {
         return Err(MirrorRejection::invalid(
-            "The mirror has only topics of the source's vendor. Name those that are to be promoted.",
+            "The mirror has only excluded topics and topics of the source's vendor. Name those that are to be promoted.",
         ));
     }
     Ok(MirrorScope { mirror: scope.mirror.clone(), topics: names })

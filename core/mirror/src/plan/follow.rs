@@ -3,6 +3,7 @@
 //!
 //! Each change passes the controller's usual validation, as if an operator had requested it.
 
+use super::acl_stages::compile_exclusion;
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
@@ -106,6 +107,7 @@ pub fn follow(
             draft.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, topic, STANDBY_SUSPENDED));
         }
     }
+    draft.report_excluded_copies();
     draft.report_dead_letter_topics(catalog);
     draft.report_catalog_findings(catalog);
     (draft.records, merge_findings(draft.findings))
@@ -387,6 +389,19 @@ impl SyncDraft<'_> {
                     format!("{failure}: {}. {remedy}", reason.trim_end_matches('.')),
                 );
                 false
+            }
+        }
+    }
+
+    /// Reports the copies that were created before `--exclude-topics` matched them.
+    fn report_excluded_copies(&mut self) {
+        const TEXT: &str = "excluded, but its copy continues until `highwater topic delete TOPIC` here. `promote` skips it \
+            unless you name it.";
+        let Some(exclusion) = compile_exclusion(&self.options.excluded_topics) else { return };
+        let image = self.image().clone();
+        for (topic, mirror_topic) in mirrored_topics(&image, self.name) {
+            if !mirror_topic.phase.is_writable() && exclusion.matches(&topic.name) {
+                self.add_topic_finding(FindingVerdict::Note, &topic.name, TEXT);
             }
         }
     }

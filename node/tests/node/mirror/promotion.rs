@@ -1,6 +1,8 @@
 //! Planned migrations, and failover after a disaster.
 
-use super::harness::{Operator, TransactionEnd, eventually, numbers, start_broker, with_test_settings};
+use super::harness::{
+    Operator, TransactionEnd, eventually, numbers, start_broker, with_pair, with_test_settings,
+};
 use crate::broker::harness::Serve;
 use crate::cluster::harness::DevCluster;
 use serde_json::json;
@@ -163,4 +165,16 @@ fn the_commands_of_the_manual_move_a_topic_when_they_are_pasted() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
     new.produce("orders", 3..5);
     assert_eq!(new.run_ok("consume orders"), numbers(0..5));
+}
+
+#[test]
+fn a_copy_that_was_excluded_later_is_promoted_only_by_name() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders legacy");
+        new.mirror(old);
+        new.run_ok("mirror create old --exclude-topics legacy");
+        let output = new.assert_output("mirror promote old", 0, "legacy: excluded, but its copy continues");
+        assert!(output.contains("with nothing missing: orders\n"), "{output}");
+        new.assert_output("mirror promote old legacy", 0, "with nothing missing: legacy");
+    });
 }

@@ -50,7 +50,7 @@ async fn copy_named_vendor_topic(session: &mut OperatorSession) -> Checked {
     session.write((NAMED_VENDOR_TOPIC, 0), 2).await?;
     session.await_copy(NAMED_VENDOR_TOPIC).await?;
     check_equal("the mirror's topics", session.mirror_topics().await, [NAMED_VENDOR_TOPIC])?;
-    session.expect_refusal(session.promote_command(&[]), "only topics of the source's vendor").await
+    session.expect_refusal(session.promote_command(&[]), "topics of the source's vendor").await
 }
 
 async fn widen_and_promote(session: &mut OperatorSession) -> Checked {
