@@ -9,12 +9,13 @@ use std::cmp::Reverse;
 use std::fmt;
 
 /// The maximum number of individual findings (reported differences between source and target) that
-/// `merge_findings` returns. It summarises the rest in one finding per severity.
-const FINDINGS_MAX: usize = 100;
+/// [`merge_findings`] returns. It summarises the rest in one finding per severity. Each moved group can have a finding
+/// in each of its topics, and every status reply carries all findings.
+pub const FINDINGS_MAX: usize = 2000;
 
 /// The text of a summary, before and after its number of findings.
 const SUMMARY_START: &str = "There are ";
-const SUMMARY_END: &str = " more such findings. They are listed once you have resolved others.";
+const SUMMARY_END: &str = " more such findings, which are too many to list.";
 
 /// The placeholder name of the mirror that `highwater mirror check` simulates without creating it. The name
 /// appears in the commands that the check suggests to the operator.
@@ -289,7 +290,7 @@ pub fn escalate_for_standby(findings: &mut [MirrorFinding], copies: &SortedSet<S
 }
 
 /// Merges the findings (reported differences between source and target) that have the same verdict and text,
-/// uniting their topics, and sorts them by decreasing severity. Findings beyond `FINDINGS_MAX` are replaced by
+/// uniting their topics, and sorts them by decreasing severity. Findings beyond [`FINDINGS_MAX`] are replaced by
 /// one summary per verdict and decision, which affects the same topics.
 pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<MirrorFinding> {
     let mut by_text: SortedMap<_, SortedSet<String>> = SortedMap::new();
@@ -303,7 +304,7 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
         Vec::from_iter(by_text.into_iter().map(|((Reverse(verdict), text, has_topic_prefix), topics)| {
             MirrorFinding { verdict, topics: topics.into_iter().collect(), text, has_topic_prefix }
         }));
-    overflow.extend(merged.split_off(merged.len().min(FINDINGS_MAX)));
+    overflow.extend(split_off_excess(&mut merged));
     merged.extend(overflow.extract_if(.., |it| {
         it.text == STANDBY_NOTE || it.text == STANDBY_SUSPENDED || it.text.starts_with(STANDBY_NOT_COPYING)
     }));
@@ -320,6 +321,24 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
         merged.push(if affects_all_topics { summary } else { summary.with_topics(topics) });
     }
     merged
+}
+
+/// Removes and returns the findings beyond [`FINDINGS_MAX`]. Topics, verdicts and decisions take turns, so that the many
+/// findings of one topic do not hide the only one of another. The remaining `findings` keep their order.
+fn split_off_excess(findings: &mut Vec<MirrorFinding>) -> Vec<MirrorFinding> {
+    if findings.len() <= FINDINGS_MAX {
+        return Vec::new();
+    }
+    let mut counts: SortedMap<_, usize> = SortedMap::new();
+    let mut turns = Vec::from_iter(findings.iter().enumerate().map(|(index, finding)| {
+        let count = counts.entry((finding.verdict, finding.decision(), &finding.topics)).or_default();
+        *count += 1;
+        (*count, index)
+    }));
+    turns.sort_unstable();
+    let excess = SortedSet::from_iter(turns[FINDINGS_MAX..].iter().map(|(_, index)| *index));
+    let mut indexes = 0..;
+    findings.extract_if(.., |_| indexes.next().is_some_and(|index| excess.contains(&index))).collect()
 }
 
 /// Formats findings (differences between source and target) as messages for the operator, one per finding.

@@ -329,7 +329,7 @@ fn describe_reply(statuses: Vec<MirrorStatus>) -> MirrorControlReply {
 pub(crate) fn truncate_notes(mut notes: Vec<String>) -> Vec<String> {
     if notes.len() > NOTES_MAX {
         let more = notes.split_off(NOTES_MAX).len();
-        notes.push(format!("There are {more} more."));
+        notes.push(format!("{more} further messages are omitted."));
     }
     notes
 }

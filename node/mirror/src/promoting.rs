@@ -7,6 +7,7 @@
 //! A [job](crate::jobs) reads the source, which may be slow. The job only prepares a promotion, and only a
 //! command that is still waiting commits it.
 
+use crate::commands::truncate_notes;
 use crate::jobs::JobPriority;
 use crate::source::EndOffsetsError;
 use crate::syncing::{self, SyncRoundKind};
@@ -123,7 +124,7 @@ impl MirrorService {
         let findings = merge_findings(findings);
         let mut waits = format_findings(&findings, FindingVerdict::blocks_promotion);
         if findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) {
-            return Err(reject(waits.join("\n")));
+            return Err(reject(truncate_notes(waits).join("\n")));
         }
         for (id, ends) in source_ends(&run, &pending).await.map_err(unreadable)? {
             waits.extend(promotion_blockers(&image, id, &ends, &reports));
@@ -248,7 +249,9 @@ impl MirrorService {
             Ok(Err(findings))
                 if findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) =>
             {
-                reject(format_findings(&findings, FindingVerdict::blocks_promotion).join("\n"))
+                reject(
+                    truncate_notes(format_findings(&findings, FindingVerdict::blocks_promotion)).join("\n"),
+                )
             }
             Ok(Err(findings)) => {
                 Ok(PromotionReadiness::Waiting(format_findings(&findings, FindingVerdict::blocks_promotion)))

@@ -30,6 +30,9 @@ use tokio::time::{Instant, sleep};
 const FAST_RETRY_DELAY: Duration = Duration::from_millis(300);
 const FAST_RETRIES_MAX: u32 = 10;
 
+/// The maximum number of new findings that one round logs. `mirror status` shows the others.
+const FINDINGS_LOGGED_MAX: usize = 100;
+
 /// The state that a mirror's sync task, which copies topics, settings, ACLs and offsets, shares with mirror
 /// commands and with the task that expires promotions.
 #[derive(Default)]
@@ -232,13 +235,13 @@ async fn compare_and_copy(
     let mut last_round = run.syncing.last_round.lock();
     let previous = last_round.findings.replace(findings.as_slice().into()).unwrap_or_default();
     // Do not compare the texts, which may contain offsets that change with each round.
-    let is_new = |finding: &&MirrorFinding| {
-        !previous.iter().any(|it| (it.verdict, &it.topics) == (finding.verdict, &finding.topics))
-    };
+    let previous = SortedSet::from_iter(previous.iter().map(|it| (it.verdict, &it.topics)));
+    let is_new = |finding: &&MirrorFinding| !previous.contains(&(finding.verdict, &finding.topics));
     for finding in findings
         .iter()
         .filter(|it| matches!(it.verdict, FindingVerdict::Note | FindingVerdict::Differs))
         .filter(is_new)
+        .take(FINDINGS_LOGGED_MAX)
     {
         tracing::warn!(mirror = run.name, "{finding}");
     }

@@ -13,7 +13,7 @@ use highwater_core::metadata::{
 use highwater_core::security::{Acl, Operation, PatternType, Permission, SecurityRecord};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, merge_findings};
+use highwater_mirror::finding::{FINDINGS_MAX, FindingVerdict, MirrorFinding, merge_findings};
 use highwater_mirror::plan;
 use highwater_mirror::settings::TargetTopic;
 use highwater_protocol::messages::{
@@ -342,14 +342,24 @@ fn summarised_findings_still_block_their_topics() {
     };
     let notes = ["a", "b"].map(|topic| MirrorFinding::for_topic(FindingVerdict::Note, topic, "the same."));
     assert_eq!(merge_findings(notes.clone())[0].to_string(), "a, b: the same.");
-    let all = merge_findings((0..300).map(finding).chain(notes));
-    assert_eq!(all.len(), 102);
-    let twice = merge_findings(all.iter().cloned().chain(merge_findings((300..600).map(finding))));
-    assert!(twice[100].to_string().starts_with("There are 500 more"), "{}", twice[100]);
-    for number in 0..300 {
+    let count = FINDINGS_MAX + 200;
+    let all = merge_findings((0..count).map(finding).chain(notes));
+    assert_eq!(all.len(), FINDINGS_MAX + 2);
+    let twice = merge_findings(all.iter().cloned().chain(merge_findings((count..2 * count).map(finding))));
+    let summary = twice[FINDINGS_MAX].to_string();
+    assert!(summary.starts_with(&format!("There are {} more", 2 * count - FINDINGS_MAX)), "{summary}");
+    for number in (0..count).step_by(7) {
         let for_topic = all.iter().filter_map(|it| it.restricted_to(|topic| topic == format!("t{number}")));
         assert_eq!(Vec::from_iter(for_topic.map(|it| it.verdict)), [FindingVerdict::Differs]);
     }
+}
+
+#[test]
+fn the_findings_of_one_topic_do_not_hide_those_of_another() {
+    let note = |topic, text: String| MirrorFinding::for_topic(FindingVerdict::Note, topic, text);
+    let moved = (0..2 * FINDINGS_MAX).map(|number| note("a", format!("group {number} has moved.")));
+    let trial = note("z", "group trial has moved.".to_owned());
+    assert!(merge_findings(moved.chain([trial.clone()])).contains(&trial));
 }
 
 #[test]

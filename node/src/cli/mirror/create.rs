@@ -252,8 +252,9 @@ fn moved_earlier_note(finding: &MirrorFinding) -> String {
 
 fn truncate_notes(mirror: &str, mut notes: Vec<String>) -> Vec<String> {
     if notes.len() > NOTES_MAX {
-        let omitted = notes.split_off(NOTES_MAX).len();
-        notes.push(format!("and {omitted} more, which `highwater mirror status {mirror} --json` shows"));
+        // The controller may have omitted notes too, so their number is unknown.
+        notes.truncate(NOTES_MAX);
+        notes.push(format!("and more, which `highwater mirror status {mirror} --json` shows"));
     }
     notes
 }

@@ -9,6 +9,7 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
+use highwater_mirror::finding::FINDINGS_MAX;
 use highwater_mirror::finding::FindingVerdict::Note;
 use highwater_mirror::message::{
     MirrorControlReply, MirrorControlRequest, MirrorScope, encode_client_settings,
@@ -22,7 +23,6 @@ const OTHER: &str = "cmd-b";
 const MIRRORS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
-const FINDINGS_MAX: usize = 100;
 
 pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.create_topic(Source, PAUSED, 1, &[]).await?;
@@ -94,7 +94,7 @@ async fn preview(session: &mut OperatorSession) -> Checked {
     };
     check_equal("the number of findings", findings.len(), FINDINGS_MAX + 1)?;
     session.findings.expect(Note, "cmd-a: the setting vendor. ... stays behind");
-    session.findings.expect(Note, "There are 5 more such findings. ... [\"cmd-a\"]");
+    session.findings.expect(Note, "There are 5 more such findings, ... [\"cmd-a\"]");
     session.findings.check(&findings)?;
     session.findings.resolve_all();
     let image = session.image(Target).await;
