@@ -228,12 +228,12 @@ impl std::fmt::Display for GroupEvent {
             Self::PendingOffsetDropped { group_id, topic, partition } => write!(
                 f,
                 "group {group_id} ignores an open transaction's offset for {topic}:{partition}, because a power loss \
-                 has removed the records before it"
+                 or an unclean election has removed the records before it"
             ),
             Self::OffsetRewound(LoweredOffset { group_id, topic, partition, from, to }) => write!(
                 f,
                 "group {group_id} resumes {topic}:{partition} at offset {to} instead of {from}, because a power \
-                 loss has removed the records between them"
+                 loss or an unclean election has removed the records between them"
             ),
         }
     }

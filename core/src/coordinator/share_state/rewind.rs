@@ -1,4 +1,4 @@
-//! Discards the state of records that a power loss has removed, because new records reuse their offsets.
+//! Discards the state of records that a power loss or an unclean election has removed, because new records reuse their offsets.
 
 use super::{MIRRORED_REVISION, PersistedShareState, ShareKey, ShareStateCoordinator};
 use crate::coordinator::CoordinatorPlan;

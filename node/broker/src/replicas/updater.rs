@@ -107,7 +107,7 @@ impl ReplicaHost for ReplicaUpdater<'_> {
             }
             Some(_) => {}
         }
-        self.replicas.offset_rewinder.prepare_role(&partition, state);
+        self.replicas.offset_rewinder.prepare_role(&partition, state, self.image);
         // Ignore the error: a partition that has panicked stays offline whatever role the controller assigns.
         let _ = partition.assume_role(self.replicas.view.id(), state, self.image);
     }

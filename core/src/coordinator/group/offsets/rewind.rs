@@ -1,7 +1,7 @@
 //! Lowers the committed offsets that refer to records which a power loss has removed.
 //!
-//! A durable offset can outlive the records of a non-durable topic. New records then reuse their offsets, and the
-//! group would skip them.
+//! A committed offset can outlive the records that an unclean election or a power loss removes. New records then reuse
+//! their offsets, and the group would skip them.
 
 use highwater_protocol::messages::OffsetCommitValue;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use crate::ids::{LeaderEpoch, Offset, Token, TopicId, TopicPartition};
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
-/// A log whose replica has become the leader for the first time after a power loss.
+/// A log whose replica has become the leader for the first time after a power loss or an unclean election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumedLog {
     pub partition: TopicPartition,

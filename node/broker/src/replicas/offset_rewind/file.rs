@@ -1,4 +1,4 @@
-//! The file `offset-rewinds`, with which the unfinished reports of a power loss survive a restart.
+//! The file `offset-rewinds`, with which the unfinished reports of lost records survive a restart.
 //!
 //! The file has a CRC-32C, followed by an encoded [`UnreportedLogs`]. It exists only while a report is unfinished.
 

@@ -1,5 +1,5 @@
-//! Reports to the group and share coordinators where non-durable logs resume after a power loss, so that they
-//! lower the durable offsets which refer to lost records ([`ResumedLog`]).
+//! Reports to the group and share coordinators where logs resume after an unclean election, and non-durable logs after
+//! a power loss, so that the coordinators lower the offsets which refer to lost records ([`ResumedLog`]).
 
 mod file;
 
@@ -16,7 +16,7 @@ use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE, S
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::coordinator::share_state::requests::RewindShareState;
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, PartitionState};
+use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -63,6 +63,14 @@ impl RewindState {
             |count: usize| self.resumed[count..].iter().take(LOGS_PER_REQUEST_MAX).copied().collect();
         let lagging = self.confirmed.iter().filter(|(_, count)| **count < self.resumed.len());
         lagging.map(|(coordinator, count)| (*coordinator, unconfirmed(*count))).collect()
+    }
+
+    /// Adds a log that each of `coordinators` must learn of.
+    fn report(&mut self, log: ResumedLog, coordinators: impl Iterator<Item = TopicPartition>) {
+        for coordinator in coordinators {
+            self.confirmed.entry(coordinator).or_insert(self.resumed.len());
+        }
+        self.resumed.push(log);
     }
 
     fn confirm(&mut self, coordinator: TopicPartition, last: ResumedLog) {
@@ -120,70 +128,82 @@ impl OffsetRewinder {
     }
 
     /// Resumes the reports of an earlier process. If the node may have lost writes since, also starts to track its
-    /// `exposed` replicas, which can lack acknowledged records. Does nothing unless committed offsets can be durable.
+    /// `exposed` replicas, which can lack acknowledged records. That is needless unless committed offsets can be durable.
     pub(super) fn start(
         &self,
         image: &MetadataImage,
         last_run: &LastRun,
         exposed: impl Iterator<Item = TopicPartition>,
     ) {
-        let coordinators = self.durable_coordinators(image);
-        if !image.supports_redundancy() || coordinators.is_empty() {
+        if !image.supports_redundancy() {
             return;
         }
         let stored = self.file.read().inspect_err(|error| {
             tracing::warn!(%error, "cannot read the unreported losses of records; checking the offsets of all logs");
         });
         let may_have_lost_writes = last_run.broker_epoch.is_none() || stored.is_err();
+        let must_track_exposed = may_have_lost_writes && self.has_durable_coordinators(image);
         let logs = stored.unwrap_or_default();
-        if !may_have_lost_writes && logs == UnreportedLogs::default() {
+        if !must_track_exposed && logs == UnreportedLogs::default() {
             return;
         }
         let is_assigned = |id: &TopicPartition| {
             image.partition(*id).is_some_and(|state| state.replicas.contains(&self.view.id()))
         };
         let mut unresumed: SortedSet<_> = logs.unresumed.into_iter().filter(is_assigned).collect();
-        if may_have_lost_writes {
+        if must_track_exposed {
             unresumed.extend(exposed);
         }
-        let confirmed = coordinators.into_iter().map(|coordinator| (coordinator, 0)).collect();
+        let confirmed = coordinators(image).map(|coordinator| (coordinator, 0)).collect();
         let state = RewindState { unresumed, resumed: logs.resumed, confirmed, ..RewindState::default() };
         self.store(&state.unreported_logs());
         *self.state.lock() = state;
         self.arm_timer();
     }
 
-    /// Returns the partitions of the coordinators' topics that may be synced.
-    fn durable_coordinators(&self, image: &MetadataImage) -> Vec<TopicPartition> {
-        let mut coordinators = Vec::new();
-        for topic in [OFFSETS_TOPIC, SHARE_STATE_TOPIC].into_iter().filter_map(|name| image.topic(name)) {
+    /// Whether one of the coordinators' topics may be synced.
+    fn has_durable_coordinators(&self, image: &MetadataImage) -> bool {
+        coordinator_topics(image).any(|topic| {
             let config = self.view.topic_config(image, topic.id);
-            if config.acks_durable || config.has_durable_transactions {
-                let indexes = topic.partitions.iter().map(|(index, _)| *index);
-                coordinators
-                    .extend(indexes.map(|partition| TopicPartition { topic_id: topic.id, partition }));
-            }
-        }
-        coordinators
+            config.acks_durable || config.has_durable_transactions
+        })
     }
 
     /// Must run before `partition` assumes the role that `assigned` gives it, so that a new leader has appended
     /// nothing yet.
-    pub(super) fn prepare_role(&self, partition: &Partition, assigned: &PartitionState) {
+    pub(super) fn prepare_role(
+        &self,
+        partition: &Partition,
+        assigned: &PartitionState,
+        image: &MetadataImage,
+    ) {
+        let id = partition.id();
+        let is_leader = assigned.leader == Some(self.view.id());
         // The power loss has removed this replica from the ISR. It returns only as the leader, or after it has
         // caught up with a leader, which then has reported its own log.
-        let is_in_sync = assigned.isr.contains(&self.view.id());
-        if !is_in_sync || !self.state.lock().unresumed.contains(&partition.id()) {
+        let returns_after_power_loss =
+            assigned.isr.contains(&self.view.id()) && self.state.lock().unresumed.contains(&id);
+        // A mirror copies the lost records again, at their original offsets.
+        let can_reuse_offsets = is_leader && image.mirrors().role_of(id.topic_id).is_none();
+        let unclean_epoch = if can_reuse_offsets { image.unclean_epoch(id) } else { None };
+        if !returns_after_power_loss && unclean_epoch.is_none() {
             return;
         }
-        let is_leader = assigned.leader == Some(self.view.id());
-        let Ok(end) = partition.inspect(|replica, _| replica.end_after_catch_up()) else { return };
+        let inspected =
+            partition.inspect(|replica, _| (replica.end_after_catch_up(), replica.epochs().latest()));
+        let Ok((end, last_epoch)) = inspected else { return };
+        // The elected node may have missed the election's own epoch, or failed before it led.
+        let follows_unclean_election = unclean_epoch.is_some_and(|epoch| last_epoch < epoch);
+        if !returns_after_power_loss && !follows_unclean_election {
+            return;
+        }
         let resumed_at = self.shell.clock.now().wall;
         let mut state = self.state.lock();
-        state.unresumed.remove(&partition.id());
-        let log =
-            ResumedLog { partition: partition.id(), end, resumed_at, leader_epoch: assigned.leader_epoch };
-        state.resumed.extend(is_leader.then_some(log));
+        state.unresumed.remove(&id);
+        if is_leader {
+            let log = ResumedLog { partition: id, end, resumed_at, leader_epoch: assigned.leader_epoch };
+            state.report(log, coordinators(image));
+        }
         state.is_file_stale = true;
         drop(state);
         self.arm_timer();
@@ -256,6 +276,17 @@ impl OffsetRewinder {
             }
         }
     }
+}
+
+fn coordinator_topics(image: &MetadataImage) -> impl Iterator<Item = &Topic> {
+    [OFFSETS_TOPIC, SHARE_STATE_TOPIC].into_iter().filter_map(|name| Some(&**image.topic(name)?))
+}
+
+/// Iterates over the partitions of all group and share coordinators.
+fn coordinators(image: &MetadataImage) -> impl Iterator<Item = TopicPartition> {
+    coordinator_topics(image).flat_map(|topic| {
+        topic.partitions.iter().map(|(index, _)| TopicPartition { topic_id: topic.id, partition: *index })
+    })
 }
 
 /// The leader forgets a loss after the reply, so another power loss must not undo the coordinator's changes.

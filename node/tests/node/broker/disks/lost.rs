@@ -126,3 +126,23 @@ fn a_node_that_created_its_own_cluster_cannot_start_as_a_member_of_another() {
         "{output}"
     );
 }
+
+#[test]
+fn an_unclean_election_lowers_the_offsets_of_the_lost_records() {
+    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    let serve = |id| nodes.in_dir(id, root.path()).set("offsets.topic.num.partitions=1");
+    let [one, _two, _three] = start_together([1, 2, 3].map(serve));
+    run(&one, "topic create other");
+    run(&one, "group reset-offsets readers --topic other --to-latest --execute");
+    let four = serve(4).start();
+    create_topic_on(&one, "orders", &[4]);
+    assert!(produce(&one, "orders", 3));
+    run(&one, "group reset-offsets readers --topic orders --to-latest --execute");
+    four.kill();
+    std::fs::remove_dir_all(root.path().join("4")).unwrap();
+    let _four = serve(4).start();
+
+    run(&one, "cluster elect orders --unclean --execute");
+    assert!(produce(&one, "orders", 5));
+    wait_for_output(&one, &["group", "describe", "readers"], |output| output.contains("5 records behind"));
+}
