@@ -1,6 +1,8 @@
 //! Problems of single nodes that need an operator, and that the metadata do not show.
 
 use crate::ids::BrokerId;
+use crate::metadata::{BrokerRegistration, Endpoint, MetadataImage};
+use crate::transport::PEER_LISTENER;
 use serde::{Deserialize, Serialize};
 
 /// The category of a [`NodeFinding`].
@@ -26,13 +28,15 @@ pub enum FindingKind {
     OfflineLogs,
     /// The node was started with a higher `min.insync.replicas` than other brokers, which applies to all of them.
     MinIsrDiffers,
-    /// A command cannot reach the node at its advertised client address.
+    /// A command cannot reach the node at its advertised client address, or another broker advertises the same one.
     ClientAddressUnreachable,
+    /// One of the node's TLS certificates has expired.
+    CertificateExpired,
 }
 
 impl FindingKind {
-    /// The kinds that nodes detect. They cannot test a client address, which may belong to another network.
-    pub const DETECTED_BY_NODES: [Self; 10] = [
+    /// All kinds, in the order of their metrics.
+    pub const ALL: [Self; 12] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
@@ -43,6 +47,8 @@ impl FindingKind {
         Self::RolledBack,
         Self::OfflineLogs,
         Self::MinIsrDiffers,
+        Self::ClientAddressUnreachable,
+        Self::CertificateExpired,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -59,6 +65,7 @@ impl FindingKind {
             Self::OfflineLogs => "offline_logs",
             Self::MinIsrDiffers => "min_isr_differs",
             Self::ClientAddressUnreachable => "client_address_unreachable",
+            Self::CertificateExpired => "certificate_expired",
         }
     }
 }
@@ -85,4 +92,23 @@ impl NodeFinding {
     ) -> Self {
         Self { node, kind: kind.name().to_owned(), problem: problem.into(), remedy: remedy.into() }
     }
+}
+
+/// Reports that a running broker advertises the same client addresses as the broker `id`, as after its settings were
+/// copied. Brokers may share a single address, such as `localhost` on a listener for local tools.
+pub fn shared_address_finding(image: &MetadataImage, id: BrokerId) -> Option<NodeFinding> {
+    fn client_endpoints(broker: &BrokerRegistration) -> impl Iterator<Item = &Endpoint> {
+        broker.endpoints.iter().filter(|endpoint| endpoint.listener != PEER_LISTENER)
+    }
+    let local = image.broker(id)?;
+    let Endpoint { host, port, .. } = client_endpoints(local).next()?;
+    let (other, _) = image.brokers().find(|(other, broker)| {
+        *other != id && broker.is_active() && client_endpoints(broker).eq(client_endpoints(local))
+    })?;
+    Some(NodeFinding::new(
+        id,
+        FindingKind::ClientAddressUnreachable,
+        format!("it advertises {host}:{port}, as node {other} does, so clients reach only one of the two"),
+        "Give each node its own address in --advertise or advertised.listeners, and restart it.",
+    ))
 }

@@ -12,7 +12,7 @@ mod quorum;
 mod risk;
 
 pub use assessment::{Assessment, REDUNDANT_RACKS_MIN, assess};
-pub use findings::{FindingKind, NodeFinding};
+pub use findings::{FindingKind, NodeFinding, shared_address_finding};
 pub use hidden::{CountHiddenReplicas, HiddenReplicas, count_hidden_replicas};
 pub use operations::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth, NodeGauges, NodeHealth};
 pub use quorum::{QuorumHealth, VOTER_LAG_MAX};

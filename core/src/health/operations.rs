@@ -1,6 +1,6 @@
 //! The ClusterControl operations with which commands and the admin port query the cluster's health.
 
-use super::{Assessment, NodeFinding, QuorumHealth};
+use super::{Assessment, FindingKind, NodeFinding, QuorumHealth};
 use crate::cluster_control::{ControlOperation, ControlTarget};
 use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,19 @@ pub struct NodeGauges {
     pub backup_lag_seconds: Option<u64>,
 }
 
+impl NodeGauges {
+    /// Reports an expired certificate of `node`. An approaching expiry is no finding, because short-lived certificates
+    /// would always fail `health --strict`.
+    pub fn certificate_finding(&self, node: BrokerId) -> Option<NodeFinding> {
+        let problem =
+            "one of its TLS certificates has expired, so new connections fail, and it cannot restart";
+        let remedy =
+            "Renew the certificate or its issuer, and replace the file. Do not stop the node until then.";
+        (self.certificate_seconds_left? < 0)
+            .then(|| NodeFinding::new(node, FindingKind::CertificateExpired, problem, remedy))
+    }
+}
+
 /// Returns the receiver's [`NodeHealth`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DescribeNodeHealth;
@@ -72,5 +85,20 @@ impl ControlOperation for DescribeControllerHealth {
 
     fn is_read_only(&self) -> bool {
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_expired_certificate_is_a_finding() {
+        let has_finding = |certificate_seconds_left| {
+            NodeGauges { certificate_seconds_left, ..NodeGauges::default() }
+                .certificate_finding(BrokerId(1))
+                .is_some()
+        };
+        assert_eq!([None, Some(60), Some(-1)].map(has_finding), [false, false, true]);
     }
 }

@@ -77,7 +77,7 @@ impl Cause {
         match self {
             Self::ReplicasUnavailable => {
                 "`highwater cluster under-replicated` lists the replicas that are not in sync, \
-                 and any move or throttle that delays them. Start or repair the nodes of the others. \
+                 and any move or throttle that delays them. Start or repair the nodes that are down. \
                  If a partition has no leader, `highwater cluster \
                  elect --all --unclean` shows what its replicas contain."
                     .to_owned()

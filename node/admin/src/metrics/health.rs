@@ -8,7 +8,7 @@ use std::fmt;
 impl MetricsWriter<'_> {
     pub(super) fn findings(&mut self, node: &Node) -> fmt::Result {
         let findings = node.health_findings();
-        let counts = FindingKind::DETECTED_BY_NODES
+        let counts = FindingKind::ALL
             .map(|kind| (kind.name(), findings.iter().filter(|finding| finding.kind == kind.name()).count()));
         let help = "Problems that this node has detected in itself or in other nodes";
         self.gauges("highwater_node_findings", help, "kind", counts)?;

@@ -1,7 +1,9 @@
 //! Collects what the node's components know about the health of the cluster.
 
 use super::Node;
-use highwater_core::health::{Assessment, FindingKind, NodeFinding, NodeGauges, QuorumHealth, assess};
+use highwater_core::health::{
+    Assessment, FindingKind, NodeFinding, NodeGauges, QuorumHealth, assess, shared_address_finding,
+};
 use highwater_core::ids::BrokerId;
 use highwater_core::quorum::HistoryConflict;
 use highwater_core::sorted::SortedSet;
@@ -42,6 +44,8 @@ impl Node {
         findings.extend(self.truncated_records_finding());
         findings.extend(self.unsaved_records_finding());
         findings.extend(self.security().findings());
+        findings.extend(self.health_gauges().certificate_finding(self.id()));
+        findings.extend(shared_address_finding(&self.image(), self.id()));
         if self.controller().is_active() {
             findings.extend(self.image().min_isr_findings());
         }

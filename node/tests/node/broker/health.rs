@@ -90,3 +90,14 @@ fn a_wrong_client_address_is_reported() {
     let unreachable = format!("node 2: this machine cannot reach it at its advertised address {unused}");
     assert!(output.contains(&unreachable) && !output.contains("node 1: "), "{output}");
 }
+
+#[test]
+fn a_broker_reports_that_another_one_advertises_its_address() {
+    let root = tempfile::tempdir().unwrap();
+    let one = Serve::at(&root.path().join("1")).args(["--admin", "127.0.0.1:0"]).start();
+    let controllers = format!("1@{}", one.ready_value("peer").expect("a peer listener"));
+    let flags =
+        ["--node-id", "2", "--initial-controllers", &controllers, "--advertise", &one.address().to_string()];
+    let _two = Serve::at(&root.path().join("2")).args(flags).start();
+    expect_health(&one, &["--strict"], 1, "as node 2 does");
+}

@@ -75,7 +75,9 @@ pub(super) fn node(node: &NodeRow) -> Option<Problem> {
 
 pub(super) fn health(health: &HealthSummary, nodes: &[NodeRow]) -> Vec<Problem> {
     let mut problems = Vec::from_iter(outages(health));
-    problems.extend(health.findings.iter().map(finding));
+    // The node's gauges already report an expired certificate.
+    let findings = health.findings.iter().filter(|it| it.kind != FindingKind::CertificateExpired.name());
+    problems.extend(findings.map(finding));
     problems.extend(redundancy(health, nodes));
     if !health.unknown.is_empty() {
         let problem =
