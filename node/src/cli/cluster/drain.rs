@@ -73,7 +73,7 @@ pub(in crate::cli) struct UndrainArgs {
   highwater cluster decommission 4     unregisters node 4
 
 You can repeat the command at any time: it skips completed steps. To cancel the decommissioning, run `highwater \
-cluster undrain`.")]
+cluster undrain`, or `highwater cluster add-voter` for a dedicated controller.")]
 pub(in crate::cli) struct DecommissionArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -182,7 +182,7 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
         alter_membership(&client, node, MembershipAction::CancelDecommission).await.map_err(incomplete)?;
         // The controller would elect the preferred leaders by itself, but later.
         leaders::elect(&client, None).await.map_err(incomplete)?;
-        Ok(Drained { node, drained: false, leads: leads(&client, node).await? })
+        Ok(Drained { node, drained: false, leads: leads(&client, node).await?, warnings: Vec::new() })
     })?;
     output.print_change(mode, &drained, |drained| {
         let leads = count(drained.leads as u64, "partition", "partitions");
@@ -415,10 +415,16 @@ async fn decommission_controller(
         note(format!("no node {node} is in the cluster, so nothing is left to do"));
         return Ok(Decommissioned { unregistered: true, was_unknown: true, ..done });
     }
-    await_handover(client, node).await?;
+    let incomplete = |error| {
+        let mark = format!("node {node} is being decommissioned, until `highwater cluster add-voter {node}`");
+        after_applying(error, is_marked.then_some(mark))
+    };
+    await_handover(client, node).await.map_err(incomplete)?;
+    // The operator may have stopped the node a moment ago.
+    quorum::await_liveness(client).await;
     // The removal of the vote may cause an election, after which the leader knows no nodes at first.
     let is_running = follows_quorum(describe_quorum(client).await?.as_ref(), node);
-    voters::remove_vote(client, node).await?;
+    voters::remove_vote(client, node).await.map_err(incomplete)?;
     if had_vote {
         report_voters(client).await?;
     }
@@ -531,7 +537,7 @@ async fn check_known(client: &Client, node: i32) -> Result<bool, CliError> {
 fn unknown_broker(node: i32) -> CliError {
     CliError::new(format!(
         "no broker {node} is registered; `highwater cluster nodes` lists the brokers. A dedicated controller leads no \
-         partitions, so you can stop it without draining it"
+         partitions, so you can stop it without draining it. `highwater cluster add-voter {node}` cancels its decommissioning"
     ))
 }
 

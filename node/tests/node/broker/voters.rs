@@ -119,7 +119,7 @@ fn a_dedicated_controller_hands_its_vote_to_another() {
     assert!(run_ok(&broker, &["cluster", "decommission", "1"]).contains("stop it"));
     assert_eq!(voter_ids(&run_ok(&broker, QUORUM)), [3]);
     one.stop_cleanly();
-    wait_for_output(&broker, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
+    assert_eq!(run_ok(&broker, &["cluster", "decommission", "1"]), "node 1 is forgotten\n");
     run_ok(&broker, &["topic", "create", "orders"]);
 }
 
