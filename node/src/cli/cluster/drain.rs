@@ -35,7 +35,7 @@ const VOTE_HANDOVER_MAX: Duration = Duration::from_secs(30);
 /// Flags of `highwater cluster drain`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
-  highwater cluster under-replicated --wait 600 && highwater cluster drain 2 && ssh node2 systemctl restart highwater \
+  highwater cluster under-replicated --wait 600 && highwater cluster drain 2 --strict && ssh node2 systemctl restart highwater \
   && highwater cluster undrain 2 && highwater cluster under-replicated --wait 600
 
 Wait until all replicas are in sync before you restart the next node. Otherwise, partitions may stop accepting \
@@ -46,6 +46,10 @@ pub(in crate::cli) struct DrainArgs {
     /// Give up if the broker still leads partitions after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 60)]
     wait: u64,
+    /// Refuse to drain if stopping the broker would make anything unavailable, or if that is unknown. Without this flag,
+    /// the command only warns
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -92,6 +96,9 @@ struct Drained {
     drained: bool,
     /// The number of partitions that the node leads after the command.
     leads: usize,
+    /// What would become unavailable if the node stopped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -116,19 +123,31 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
     let mode = args.dry_run.mode();
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
-        warn_about_loss(&client, node).await;
+        if args.strict {
+            quorum::await_liveness(&client).await;
+        }
+        let warnings = warn_about_loss(&client, node).await;
+        if args.strict && !warnings.is_empty() {
+            return Err(CliError::new(format!(
+                "node {node} is not drained, because it is not safe to stop\n  remove the risks above, or accept them by \
+                 omitting --strict"
+            )));
+        }
         if mode.is_dry_run() {
-            return preview_drain(&client, node).await;
+            return Ok(Drained { node, drained: true, leads: preview_drain(&client, node).await?, warnings });
         }
         set_drained(&client, node, true).await?;
         hand_over(&client, node, Duration::from_secs(args.wait)).await;
-        Ok(Drained { node, drained: true, leads: leads(&client, node).await? })
+        Ok(Drained { node, drained: true, leads: leads(&client, node).await?, warnings })
     })?;
     output.print_change(mode, &drained, |drained| match drained.leads {
         0 if mode.is_dry_run() => format!("node {node} would be drained, and would lead nothing\n"),
         0 => format!("node {node} is drained: it leads nothing\n"),
         _ => String::new(),
     })?;
+    if !drained.warnings.is_empty() {
+        note(format!("stopping node {node} now has the risks above; --strict refuses to drain in that case"));
+    }
     match drained.leads {
         0 => Ok(()),
         left if mode.is_dry_run() => Err(CliError::new(format!(
@@ -146,14 +165,14 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
 }
 
 /// Counts the visible partitions that no other replica could take over from `node`.
-async fn preview_drain(client: &Client, node: i32) -> Result<Drained, CliError> {
+async fn preview_drain(client: &Client, node: i32) -> Result<usize, CliError> {
     check_configurable(client, node).await?;
     let brokers = Vec::from_iter(client.brokers().into_keys().map(|id| id.0));
     let drained = state::drained(client, &brokers).await;
     let can_take_over = |id: &i32| *id != node && !drained.contains(id);
     let mut partitions = state::partitions(client).await?;
     partitions.retain(|partition| partition.leader == Some(node) && !partition.isr.iter().any(can_take_over));
-    Ok(Drained { node, drained: true, leads: partitions.len() })
+    Ok(partitions.len())
 }
 
 /// Fails if the controller would refuse to change whether `node` is drained.
@@ -175,7 +194,7 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
             check_configurable(&client, node).await?;
             let mut partitions = state::partitions(&client).await?;
             partitions.retain(|partition| partition.leader_after_preferred_election() == Some(node));
-            return Ok(Drained { node, drained: false, leads: partitions.len() });
+            return Ok(Drained { node, drained: false, leads: partitions.len(), warnings: Vec::new() });
         }
         set_drained(&client, node, false).await?;
         let incomplete = |error| after_applying(error, [format!("node {node} is no longer drained")]);
@@ -476,11 +495,11 @@ async fn report_voters(client: &Client) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Shows what would stop or be lost if the node stopped now.
-async fn warn_about_loss(client: &Client, node: i32) {
-    for warning in highwater_operations::health::loss_warnings(client, node).await {
-        note(warning);
-    }
+/// Shows and returns what would stop or be lost if the node stopped now.
+async fn warn_about_loss(client: &Client, node: i32) -> Vec<String> {
+    let warnings = highwater_operations::health::loss_warnings(client, node).await;
+    warnings.iter().for_each(note);
+    warnings
 }
 
 /// Warns if no other node can take the vote of `node`, and the quorum needs that vote.

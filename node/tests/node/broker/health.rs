@@ -67,6 +67,15 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
     });
 
     expect_health(&one, &["--before-stop", "1"], 1, "");
+    let drain = |flag| {
+        program().args(["cluster", "drain", "2", flag, "-b", &one.address().to_string()]).output().unwrap()
+    };
+    let refused = drain("--strict");
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && error.contains("not safe to stop"), "{refused:?}");
+    assert!(!run_ok(&one, &["cluster", "nodes"]).contains("drained"));
+    let report: Value = serde_json::from_slice(&drain("--json").stdout).unwrap();
+    assert!(report["warnings"].to_string().contains("no majority"), "{report}");
 
     two.kill();
     expect_health(&one, &["--strict", "--json"], 1, "\"risks\":null");
