@@ -97,7 +97,8 @@ pub(super) async fn send_until_done(
             Some(Err(error)) => error.to_string(),
             None => String::new(),
         };
-        if message.contains("resume --truncate") {
+        // The suggested `resume` command names the mirror and the topic before this flag.
+        if message.contains("--truncate") {
             send_once(&mut client, &truncate_command()).await;
         }
         if message.contains("may skip records") {
