@@ -548,6 +548,21 @@ tests:
               summary: Mirror old differs from its source.
               runbook_url: docs/operations.md#a-mirror-differs-from-its-source
 
+  - name: MirrorAccessDiffers
+    interval: 1m
+    input_series:
+      - { series: 'highwater_mirror_decisions{job="highwater",instance="n1",mirror="old",kind="acls"}', values: 0x30 1x60 }
+      - { series: 'highwater_mirror_decisions{job="highwater",instance="n1",mirror="old",kind="offsets"}', values: 1x90 }
+    alert_rule_test:
+      - { eval_time: 45m, alertname: HighwaterMirrorAccessDiffers, exp_alerts: [] }
+      - eval_time: 46m
+        alertname: HighwaterMirrorAccessDiffers
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, mirror: old }
+            exp_annotations:
+              summary: Mirror old has not copied a change of access.
+              runbook_url: docs/operations.md#a-mirror-differs-from-its-source
+
   - name: MirrorSourceGrown
     interval: 1m
     input_series:

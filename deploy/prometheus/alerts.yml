@@ -417,6 +417,15 @@ groups:
           summary: "Mirror {{ $labels.mirror }} differs from its source."
           runbook_url: docs/operations.md#a-mirror-differs-from-its-source
 
+      - alert: HighwaterMirrorAccessDiffers
+        expr: sum without (kind) (highwater_mirror_decisions{kind="acls"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has not copied a change of access."
+          runbook_url: docs/operations.md#a-mirror-differs-from-its-source
+
       - alert: HighwaterMirrorLag
         expr: highwater_mirror_lag_seconds > 60
         for: 5m

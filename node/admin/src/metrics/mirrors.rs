@@ -3,7 +3,7 @@
 use super::{MetricsWriter, OTHERS, as_gauge, highest};
 use crate::label::LabelValue;
 use highwater_broker::node::Node;
-use highwater_operations::mirrors::{FindingVerdict, MirrorView, State, TopicView};
+use highwater_operations::mirrors::{Decision, FindingVerdict, MirrorView, State, TopicView};
 use prometheus_client::metrics::MetricType;
 use std::fmt;
 use std::sync::Arc;
@@ -54,6 +54,7 @@ impl MetricsWriter<'_> {
         let mut partitions = Vec::new();
         let mut groups = Vec::new();
         let mut findings = Vec::new();
+        let mut decisions = Vec::new();
         for mirror in mirrors {
             let name = mirror.name.as_str();
             for state in State::ALL {
@@ -71,11 +72,17 @@ impl MetricsWriter<'_> {
                 let count = mirror.findings.iter().filter(|finding| finding.verdict == verdict).count();
                 findings.push((name, label.into(), as_gauge(count)));
             }
+            for kind in Decision::ALL {
+                let count = mirror.findings.iter().filter(|finding| finding.decision() == Some(kind)).count();
+                decisions.push((name, kind.name().into(), as_gauge(count)));
+            }
         }
         self.by_mirror("highwater_mirror_partitions", "Partitions of mirror topics", "state", partitions)?;
         let help = "Problems found when the mirror last compared this cluster with the source. Includes \
             only problems that would block a promotion (the planned switch to this cluster)";
         self.by_mirror("highwater_mirror_findings", help, "verdict", findings)?;
+        let help = "Differences that you must resolve or accept before a promotion";
+        self.by_mirror("highwater_mirror_decisions", help, "kind", decisions)?;
         let help = "Consumer groups whose offsets are being copied from the source (`copied`), or that \
             have moved to this cluster (`moved`)";
         self.by_mirror("highwater_mirror_groups", help, "state", groups)
