@@ -75,6 +75,10 @@ impl MirrorService {
         notes.extend(
             (!removed.is_empty()).then(|| format!("These ACLs are removed here: {}.", removed.join(", "))),
         );
+        let added = acls_only_in(&self.host.image(), &image);
+        if image.mirrors().get(name).is_some() && !added.is_empty() {
+            notes.push(format!("These ACLs are added here: {}.", plan::format_name_list(&added)));
+        }
         let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);
         let findings = [findings, merge_findings(saved)].concat();
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));

@@ -1,6 +1,6 @@
 //! `highwater mirror create`
 
-use super::selection::SelectionArgs;
+use super::selection::{EarlierExclusions, SelectionArgs, end_exclusions};
 use super::source::{SourceArgs, default_mirror};
 use super::{controller, dry_run, findings, lines, wait, waiting_consumers};
 use clap::Args;
@@ -44,10 +44,15 @@ pub(in crate::cli) struct CreateArgs {
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
+    /// End one of the mirror's earlier exclusions of topics, groups, ACLs or settings, and keep the others. Give the
+    /// pattern as you excluded it
+    #[arg(long, value_name = "PATTERN")]
+    end_exclusion: Vec<String>,
     /// Keep a standby cluster: copy the source's revocations and denials even if they block clients that move here
     #[arg(long)]
     standby: bool,
-    /// When the source deletes records, keep the copies until they expire under this cluster's retention settings
+    /// When the source deletes records, keep the copies until they expire under this cluster's retention settings.
+    /// You cannot turn this off for an existing mirror
     #[arg(long)]
     keep_longer: bool,
     /// Let each node fetch at most this many bytes per second, such as 50MB; 0 is no limit
@@ -110,6 +115,19 @@ fn parse_rate(text: &str) -> Result<u64, InvalidRate> {
 }
 
 impl CreateArgs {
+    /// Returns what the flags make of the `known` mirror, or of a new one.
+    fn definition(&self, known: Option<MirrorStatus>) -> Result<(Mirror, MirrorOptions), CliError> {
+        let mut retained = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
+        self.end_exclusion.iter().for_each(|typed| end_exclusions(&mut retained, typed));
+        let has_writable_topic = known.iter().flat_map(|it| &it.topics).any(|it| it.phase.is_writable());
+        let mut mirror = known.map_or_else(default_mirror, |known| known.mirror);
+        let mut options = retained.clone();
+        self.apply(&mut mirror, &mut options)?;
+        let earlier = EarlierExclusions { options: &retained, has_writable_topic };
+        self.selection.check_earlier_exclusions(&mirror, &options, &earlier)?;
+        Ok((mirror, options))
+    }
+
     /// Applies the given flags to `mirror` and `options`.
     fn apply(&self, mirror: &mut Mirror, options: &mut MirrorOptions) -> Result<(), CliError> {
         self.selection.apply(mirror, options)?;
@@ -149,9 +167,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let known_options = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
         let previous =
             known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
-        let (mut mirror, mut options) =
-            (known.map_or_else(default_mirror, |known| known.mirror), known_options.clone());
-        args.apply(&mut mirror, &mut options)?;
+        let (mut mirror, options) = args.definition(known)?;
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {

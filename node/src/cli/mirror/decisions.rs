@@ -9,6 +9,9 @@ use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 
+const ATTACH_HINT: &str =
+    "  One `mirror attach` accepts several groups. Without --topic, it covers all their copied topics.\n";
+
 /// The differences that the operator has accepted.
 #[derive(Debug, Args)]
 pub(super) struct AcceptArgs {
@@ -79,5 +82,7 @@ impl AcceptArgs {
 /// Lists all of `undecided`, because `--accept` applies to all.
 pub(super) fn list(undecided: &[MirrorFinding]) -> String {
     let sentences = Vec::from_iter(undecided.iter().map(|it| it.clone().without_decision().to_string()));
-    format!("\nto decide:\n  {}\n", sentences.join("\n  "))
+    let attach_count = sentences.iter().filter(|it| it.contains("`highwater mirror attach ")).count();
+    let hint = if attach_count > 1 { ATTACH_HINT } else { "" };
+    format!("\nto decide:\n  {}\n{hint}", sentences.join("\n  "))
 }

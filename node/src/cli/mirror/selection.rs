@@ -2,10 +2,15 @@
 //! expression.
 
 use clap::Args;
+use highwater_command_support::output::note;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::sorted::SortedSet;
+use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_operations::CliError;
+
+/// The characters that make a pattern a regular expression.
+const EXPRESSION_SIGNS: [char; 11] = ['\\', '(', ')', '[', ']', '{', '}', '+', '?', '^', '$'];
 
 /// Flags of `check` and `create`.
 #[derive(Debug, Args)]
@@ -24,7 +29,8 @@ pub(super) struct SelectionArgs {
     /// Exclude these groups from the mirror. The pattern has the same syntax as --topics
     #[arg(long, alias = "exclude-group", value_name = "PATTERN")]
     exclude_groups: Vec<String>,
-    /// Do not copy ACLs whose user or resource matches this pattern. The pattern has the same syntax as --topics
+    /// Do not copy ACLs whose user or resource matches this pattern. The pattern has the same syntax as --topics. Write
+    /// `\,` for a comma within a name
     #[arg(long, alias = "exclude-acl", value_name = "PATTERN")]
     exclude_acls: Vec<String>,
     /// Do not copy these topic settings, group settings or quotas. You can then give them different values on this
@@ -72,6 +78,47 @@ impl SelectionArgs {
         MirrorSelection::compile(mirror, options).map_err(CliError::usage)
     }
 
+    /// Fails if these flags contradict the mirror's `earlier` exclusions, or would end one of them by accident. `mirror`
+    /// and `options` are the result of [`Self::apply`].
+    pub(super) fn check_earlier_exclusions(
+        &self,
+        mirror: &Mirror,
+        options: &MirrorOptions,
+        earlier: &EarlierExclusions<'_>,
+    ) -> Result<(), CliError> {
+        let mut repeated = MirrorOptions::default();
+        self.exclude(&mut repeated)?;
+        let compile = |options| MirrorSelection::compile(mirror, options).map_err(CliError::usage);
+        let [all, repeated] = [compile(options)?, compile(&repeated)?];
+        let [topics, groups] =
+            [self.topics.join(",").replace(char::is_whitespace, ","), self.groups.join(",")];
+        let topics =
+            whole_names(&topics).filter(|it| all.is_topic_excluded(it) && !repeated.is_topic_excluded(it));
+        let groups =
+            whole_names(&groups).filter(|it| !all.is_group_selected(it) && repeated.is_group_selected(it));
+        let contradicted = Vec::from_iter(topics.chain(groups));
+        if !contradicted.is_empty() {
+            return Err(CliError::new(format!(
+                "nothing is changed, because an earlier exclusion of this mirror matches {}\n  add --end-exclusion \
+                 PATTERN to copy them, or leave them out of --topics and --groups\n  the mirror excludes: {}",
+                format_name_list(&contradicted),
+                describe_exclusions(earlier.options)
+            )));
+        }
+        let remaining = alternatives(&options.excluded_acls);
+        let mut ended = alternatives(&earlier.options.excluded_acls);
+        ended.retain(|it| !it.is_empty() && !remaining.contains(it));
+        if earlier.has_writable_topic && !ended.is_empty() {
+            return Err(CliError::new(format!(
+                "nothing is changed, because --no-exclusions would also copy the excluded ACLs of {}, which may open \
+                 topics that are already writable\n  repeat them with --exclude-acls, or name each exclusion that is \
+                 to end with --end-exclusion",
+                format_name_list(&ended)
+            )));
+        }
+        Ok(())
+    }
+
     fn exclude(&self, options: &mut MirrorOptions) -> Result<(), CliError> {
         if self.no_exclusions {
             *options = MirrorOptions { is_tiered: options.is_tiered, ..MirrorOptions::default() };
@@ -85,6 +132,9 @@ impl SelectionArgs {
         add(&mut options.excluded_topics, &self.exclude_topics.join(",").replace(char::is_whitespace, ","));
         add(&mut options.excluded_groups, &self.exclude_groups.join(","));
         add(&mut options.excluded_acls, &self.exclude_acls.join(","));
+        for name in self.exclude_acls.iter().filter(|value| may_be_distinguished_name(value)) {
+            add(&mut options.excluded_acls, &name.replace(',', "\\,"));
+        }
         for name in self.exclude_settings.iter().map(|name| name.trim()) {
             if name.is_empty()
                 || !name.chars().all(|sign| sign.is_ascii_alphanumeric() || matches!(sign, '.' | '_'))
@@ -99,6 +149,59 @@ impl SelectionArgs {
         options.excluded_settings.dedup();
         Ok(())
     }
+}
+
+/// The exclusions of an existing mirror that the operator has not ended by name.
+pub(super) struct EarlierExclusions<'a> {
+    pub(super) options: &'a MirrorOptions,
+    pub(super) has_writable_topic: bool,
+}
+
+/// Removes the exclusions that `typed` lists, whether of topics, groups, ACLs or settings. One that does not exist is only
+/// reported, so that the command can be repeated.
+pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) {
+    if may_be_distinguished_name(typed) {
+        end_exclusion(options, &typed.replace(',', "\\,"));
+    }
+    for part in alternatives(typed).into_iter().map(str::trim).filter(|it| !it.is_empty()) {
+        if !end_exclusion(options, part) {
+            note(format!(
+                "the mirror has no exclusion '{part}'; it excludes: {}",
+                describe_exclusions(options)
+            ));
+        }
+    }
+}
+
+/// Removes one exclusion, and returns whether it existed.
+fn end_exclusion(options: &mut MirrorOptions, typed: &str) -> bool {
+    let before = options.clone();
+    let ended = alternative(typed);
+    for pattern in [&mut options.excluded_topics, &mut options.excluded_groups, &mut options.excluded_acls] {
+        *pattern = Vec::from_iter(alternatives(pattern).into_iter().filter(|it| *it != ended)).join("|");
+    }
+    options.excluded_settings.retain(|name| name != typed);
+    *options != before
+}
+
+/// Lists all exclusions in a form that `--end-exclusion` accepts.
+fn describe_exclusions(options: &MirrorOptions) -> String {
+    let patterns = [&options.excluded_topics, &options.excluded_groups, &options.excluded_acls];
+    let patterns = patterns.into_iter().flat_map(|pattern| alternatives(pattern)).filter(|it| !it.is_empty());
+    let all = Vec::from_iter(patterns.chain(options.excluded_settings.iter().map(String::as_str)));
+    if all.is_empty() { "nothing".to_owned() } else { format_name_list(&all) }
+}
+
+/// Whether `value` may be one principal such as `CN=ann,O=shop`, and not a list. Both readings are then excluded.
+fn may_be_distinguished_name(value: &str) -> bool {
+    let parts = alternatives(value);
+    parts.len() > 1 && !value.contains(['|', '\\']) && parts.iter().all(|part| part.contains('='))
+}
+
+/// Iterates over the entries of a list that are neither wildcards nor regular expressions.
+fn whole_names(list: &str) -> impl Iterator<Item = &str> {
+    let entries = alternatives(list).into_iter().map(str::trim);
+    entries.filter(|it| !it.is_empty() && !it.contains('*') && !it.contains(EXPRESSION_SIGNS))
 }
 
 fn expression(text: &str) -> String {
@@ -132,7 +235,7 @@ fn alternatives(text: &str) -> Vec<&str> {
 /// Converts one pattern to a regular expression. Treats `orders*` as a wildcard, and `orders.*` as a regular
 /// expression.
 fn alternative(text: &str) -> String {
-    let has_other_signs = text.contains(['\\', '(', ')', '[', ']', '{', '}', '+', '?', '^', '$']);
+    let has_other_signs = text.contains(EXPRESSION_SIGNS);
     let stars = text.matches('*').count();
     let is_expression = has_other_signs || (stars > 0 && stars == text.matches(".*").count());
     if is_expression { text.to_owned() } else { text.replace('.', "\\.").replace('*', ".*") }

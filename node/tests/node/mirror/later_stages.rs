@@ -1,6 +1,6 @@
 //! A later stage of a migration must not widen the access that the operator has set up at the target.
 
-use super::harness::{start_with_acls, with_pair};
+use super::harness::{Operator, eventually, start_with_acls, with_pair};
 use super::leftovers::{complete_stage, start_stage};
 
 #[test]
@@ -49,4 +49,42 @@ fn a_later_stage_names_the_topics_that_lack_a_deleted_grant() {
         start_stage(old, new, "refunds");
         new.assert_output("mirror promote old", 0, "Access to refunds therefore differs from the source");
     });
+}
+
+#[test]
+fn a_later_stage_ends_earlier_exclusions_only_by_name() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        for user in ["ANONYMOUS", "legacy", "CN=ann,O=shop"] {
+            old.run_ok(&format!("acl allow --user {user} --operation all --topic *"));
+        }
+        let exclusions = "--exclude-topics refunds --exclude-groups billing --exclude-acls CN=ann,O=shop --exclude-acls legacy";
+        start_stage(old, new, &format!("orders {exclusions}"));
+        new.run_ok("mirror promote old");
+
+        let create = "mirror create old --topics refunds --groups billing --wait";
+        new.assert_output(create, 1, "an earlier exclusion of this mirror matches refunds, billing");
+        new.assert_output(&format!("{create} --no-exclusions"), 1, "would also copy the excluded ACLs");
+        for _ in 0..2 {
+            new.assert_output(&format!("{create} --end-exclusion refunds,billing"), 0, "orders, refunds");
+        }
+        let acls = new.run_ok("acl list");
+        assert!(!acls.contains("legacy") && !acls.contains("CN=ann"), "{acls}");
+        new.run_ok("mirror create old --end-exclusion CN=ann,O=shop --wait");
+        assert!(new.run_ok("acl list").contains("CN=ann,O=shop"));
+    });
+}
+
+#[test]
+fn a_revocation_that_waits_for_a_decision_appears_in_the_metrics() {
+    let [source, target] = [start_with_acls(), start_with_acls()];
+    let [old, new] = [&source, &target].map(|broker| Operator::at(broker.address()));
+    old.run_ok("topic create orders refunds");
+    old.run_ok("acl allow --user etl --operation read --group reports");
+    complete_stage(&old, &new, "orders");
+    start_stage(&old, &new, "refunds");
+    let metric = |count| format!(r#"highwater_mirror_decisions{{mirror="old",kind="acls"}} {count}"#);
+    eventually(&metric(0), || target.admin_get("/metrics").1);
+    old.run_ok("acl remove --user etl");
+    eventually(&metric(1), || target.admin_get("/metrics").1);
 }
