@@ -7,6 +7,9 @@
 //!
 //! If all clocks jump, they still agree. A node with a new data directory has not seen that jump, so the nodes also report
 //! how much of their time they do not trust yet.
+//!
+//! New machines often share the error of their image, and can outvote the nodes that have run all along. A node that has just
+//! started therefore also waits for the slowest connected clock.
 
 use super::is_within_tolerance;
 use crate::guard;
@@ -106,6 +109,8 @@ impl ClockAgreement {
 pub struct PeerClocks {
     reports: SortedMap<BrokerId, ReceivedReport>,
     is_awaiting_peers: bool,
+    /// Whether the node has run long enough to outvote a slower clock.
+    is_established: bool,
 }
 
 impl PeerClocks {
@@ -117,6 +122,22 @@ impl PeerClocks {
     /// Ends the wait of [`PeerClocks::await_peers`] without a report.
     pub const fn stop_waiting(&mut self) {
         self.is_awaiting_peers = false;
+    }
+
+    /// Ends all precautions of a node that has just started, because it has run for as long as it waits after a jump.
+    pub const fn establish(&mut self) {
+        self.stop_waiting();
+        self.is_established = true;
+    }
+
+    /// Returns how far the local clock is ahead of the slowest connected clock, or 0 if that is within the tolerance or
+    /// the node is [established](Self::establish).
+    pub fn unconfirmed_lead_ms(&self, now: Now) -> i64 {
+        if self.is_established {
+            return 0;
+        }
+        let leads_ms = self.reports.values().filter(|it| it.is_fresh(now)).map(|it| it.lead_ms(now));
+        leads_ms.filter(|ms| !is_within_tolerance(*ms)).fold(0, i64::max)
     }
 
     /// Records the latest `report` of `peer`.

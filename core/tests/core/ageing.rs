@@ -189,3 +189,15 @@ fn a_doubted_downtime_is_a_pending_jump() {
     detector.doubt_downtime();
     assert!(jump.is_some() && detector.pending_jump() == jump);
 }
+
+#[test]
+fn a_new_node_does_not_outvote_a_slower_clock() {
+    let now = clocks_at(0, 540);
+    let mut peers = PeerClocks::default();
+    peers.record(now, BrokerId(1), ClockReport::trusted(true_time(0)));
+    peers.record(now, BrokerId(3), ClockReport::trusted(true_time(540)));
+    assert_eq!(peers.agreement(now), ClockAgreement::Agreed);
+    assert_eq!(peers.unconfirmed_lead_ms(now), 540 * MINUTE_MS);
+    peers.establish();
+    assert_eq!(peers.unconfirmed_lead_ms(now), 0);
+}

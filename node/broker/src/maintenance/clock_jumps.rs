@@ -28,7 +28,7 @@ impl ClockJumpMonitor {
         let wait_s = wait.as_secs();
         if clock.mono().since(Instant::ZERO) >= wait {
             // The other nodes may never return, and the disk would fill up.
-            clock.peer_clocks().stop_waiting();
+            clock.peer_clocks().establish();
         }
         let Some(event) = clock.check_for_jump(wait) else { return };
         self.is_delay_logged = false;
@@ -62,7 +62,9 @@ impl ClockJumpMonitor {
         let clock = &context.shell.clock;
         // A clock that the other nodes contradict has a warning of its own.
         let agreement = clock.agreement();
-        if matches!(agreement, ClockAgreement::Skewed { .. }) || clock.is_wall_clock_trusted() {
+        let is_contradicted =
+            matches!(agreement, ClockAgreement::Skewed { .. }) || clock.unconfirmed_lead_ms() > 0;
+        if is_contradicted || clock.is_wall_clock_trusted() {
             return;
         }
         let wall = clock.timestamp();

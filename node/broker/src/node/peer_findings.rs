@@ -45,8 +45,9 @@ impl Node {
             let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
             let problem =
                 format!("its clock is {} min {direction} the clocks of other nodes", minutes(ahead_ms));
-            let remedy =
-                "Synchronise the clocks. Until then, data expire by a time that most nodes have reached.";
+            let remedy = "Check which clocks are right, and synchronise the others. Until then, data expire by a time that \
+                          most nodes have reached. Nodes that have just started use the slowest clock for \
+                          highwater.clock.jump.wait.ms.";
             return Some(NodeFinding::new(self.id(), FindingKind::ClockSkew, problem, remedy));
         }
         let jump = self.clock().pending_jump()?;

@@ -204,10 +204,17 @@ impl Clock {
         now.wall.minus_ms(untrusted_ms).min(agreed_time)
     }
 
-    /// Returns how much of the wall time of `now` this node, or a majority of the nodes, distrusts after a jump.
+    /// Returns how much of the wall time of `now` this node, or a majority of the nodes, distrusts after a jump, or a slower peer
+    /// contradicts while this node is new.
     fn untrusted_ms(&self, now: Now) -> i64 {
         let local_ms = self.jump_detector.lock().untrusted_ms(now);
-        local_ms.max(self.peer_clocks().untrusted_by_majority_ms(self.unskipped(), local_ms))
+        let majority_ms = self.peer_clocks().untrusted_by_majority_ms(self.unskipped(), local_ms);
+        local_ms.max(majority_ms).max(self.unconfirmed_lead_ms())
+    }
+
+    /// See [`PeerClocks::unconfirmed_lead_ms`].
+    pub(crate) fn unconfirmed_lead_ms(&self) -> i64 {
+        self.peer_clocks().unconfirmed_lead_ms(self.unskipped())
     }
 
     /// Returns what the node tells its peers about its clock.
