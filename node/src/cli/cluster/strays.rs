@@ -73,6 +73,9 @@ pub(in crate::cli) struct StraysArgs {
     /// partition with no records
     #[arg(long)]
     allow_incomplete: bool,
+    /// With `delete`, also delete the logs that have records which their partitions lack
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     execute: ExecuteArgs,
     #[command(flatten)]
@@ -194,6 +197,9 @@ impl StraysArgs {
         self.check_changes(client, &topics).await?;
         if self.action == StrayAction::Delete && !topics.is_empty() {
             check_partitions_have_leaders(client, &topics).await?;
+            if !self.force {
+                super::stray_records::check_none_is_longer(client, &topics).await?;
+            }
         }
         let are_all_selected = topics.len() == topic_count && !has_hidden_logs;
         // A coordinator sends no marker to a topic that does not exist. The topic's open transactions would then

@@ -104,6 +104,9 @@ fn the_last_copy_stays_aside_once_an_empty_replica_leads() {
     Retry::within(TEST_TIMEOUT).run(|| cluster.try_run(&split_args(REASSIGN), ""));
     cluster.run(&split_args("cluster under-replicated --wait 60"), "");
     assert!(cluster.run(&split_args("cluster strays"), "").contains("-stray"));
+    let error = cluster.try_run(&split_args("cluster strays delete orders --execute"), "").unwrap_err();
+    assert!(error.contains("(offsets 0 to 9)"), "{error}");
+    cluster.run(&split_args("cluster strays delete orders --execute --force"), "");
 }
 
 #[test]
