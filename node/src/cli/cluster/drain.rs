@@ -5,7 +5,7 @@ use super::quorum::{self, Quorum};
 use super::spread::{self, Move};
 use super::state::{self, DRAINED, Partition, accept, until_none_left};
 use super::voters::{alter_membership, voter_ids};
-use super::{NodeArg, hidden, leaders, reassign, strays, voters};
+use super::{NodeArg, hidden, leaders, reassign, safe_stop, strays, voters};
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_command_support::Output;
@@ -46,8 +46,8 @@ pub(in crate::cli) struct DrainArgs {
     /// Give up if the broker still leads partitions after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 60)]
     wait: u64,
-    /// Refuse to drain if stopping the broker would make anything unavailable, or if that is unknown. Without this flag,
-    /// the command only warns
+    /// Refuse to drain if stopping the broker would make anything unavailable, if that is unknown, if a node reports a
+    /// problem, or if another broker is drained. Without this flag, the command only warns of unavailability
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -127,16 +127,22 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
             quorum::await_liveness(&client).await;
         }
         let warnings = warn_about_loss(&client, node).await;
-        if args.strict && !warnings.is_empty() {
-            return Err(CliError::new(format!(
-                "node {node} is not drained, because it is not safe to stop\n  remove the risks above, or accept them by \
-                 omitting --strict"
-            )));
+        if args.strict {
+            safe_stop::check_health(&client, node, &warnings).await?;
+            safe_stop::check_no_other_drained(&client, node).await?;
         }
         if mode.is_dry_run() {
             return Ok(Drained { node, drained: true, leads: preview_drain(&client, node).await?, warnings });
         }
+        let was_drained = !state::drained(&client, &[node]).await.is_empty();
         set_drained(&client, node, true).await?;
+        // Of two concurrent commands, at least one now sees the other's mark.
+        if args.strict
+            && let Err(error) = safe_stop::check_no_other_drained(&client, node).await
+        {
+            set_drained(&client, node, was_drained).await?;
+            return Err(error);
+        }
         hand_over(&client, node, Duration::from_secs(args.wait)).await;
         Ok(Drained { node, drained: true, leads: leads(&client, node).await?, warnings })
     })?;
@@ -556,7 +562,7 @@ async fn check_known(client: &Client, node: i32) -> Result<bool, CliError> {
 fn unknown_broker(node: i32) -> CliError {
     CliError::new(format!(
         "no broker {node} is registered; `highwater cluster nodes` lists the brokers. A dedicated controller leads no \
-         partitions, so you can stop it without draining it. `highwater cluster add-voter {node}` cancels its decommissioning"
+         partitions, so you can stop it without draining it, and `highwater cluster add-voter` cancels its decommissioning"
     ))
 }
 

@@ -58,6 +58,12 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
     run_ok(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "3"]);
     expect_health(&one, &["--strict"], 0, "ok");
     expect_health(&one, &["--before-stop", "30"], 0, "ok");
+    let drain = |flag| {
+        program().args(["cluster", "drain", "2", flag, "-b", &one.address().to_string()]).output().unwrap()
+    };
+    run_ok(&one, &["cluster", "drain", "1", "--strict"]);
+    assert!(String::from_utf8_lossy(&drain("--strict").stderr).contains("drained nodes (1)"));
+    run_ok(&one, &["cluster", "undrain", "1"]);
 
     three.kill();
     wait_for_output(&one, &["cluster", "nodes"], |output| {
@@ -67,9 +73,6 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
     });
 
     expect_health(&one, &["--before-stop", "1"], 1, "");
-    let drain = |flag| {
-        program().args(["cluster", "drain", "2", flag, "-b", &one.address().to_string()]).output().unwrap()
-    };
     let refused = drain("--strict");
     let error = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && error.contains("not safe to stop"), "{refused:?}");
