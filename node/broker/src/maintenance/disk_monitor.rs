@@ -59,7 +59,10 @@ impl DiskMonitor {
                 {
                     monitor.submit_reopen_job(is_reopening.clone());
                 }
-                let fault = match (stall.is_stalled, spare_space.has_free_space()) {
+                // Writes to a removed directory succeed, but do not last. As after a stall, the node must lead only the
+                // partitions that no other node can.
+                let is_unusable = stall.is_stalled || monitor.data_dir.is_removed();
+                let fault = match (is_unusable, spare_space.has_free_space()) {
                     (true, _) => Some(DiskFault::Stalled),
                     (false, false) => Some(DiskFault::Full),
                     (false, true) => None,

@@ -88,7 +88,8 @@ impl Node {
             ),
         };
         let remedy = "Stop no other node. Move the partitions that have no other replica with `highwater cluster \
-                      reassign`, or save their records. Then restart this node, which fetches the others again.";
+                      reassign`, or save their records. Then restart this node, which fetches the others again. If it \
+                      refuses what is left of its data directory, move that directory aside.";
         Some(NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy))
     }
 

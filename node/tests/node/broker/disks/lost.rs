@@ -146,3 +146,15 @@ fn an_unclean_election_lowers_the_offsets_of_the_lost_records() {
     assert!(produce(&one, "orders", 5));
     wait_for_output(&one, &["group", "describe", "readers"], |output| output.contains("5 records behind"));
 }
+
+#[test]
+fn a_node_whose_data_directory_is_removed_hands_over_its_partitions() {
+    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    let [one, _two, _three] = start_together([1, 2, 3].map(|id| nodes.in_dir(id, root.path())));
+    create_topic_on(&one, "orders", &[3, 1]);
+    run(&one, "cluster elect orders");
+    wait_for_partition(&one, "orders", |partition| partition["leader"] == 3);
+    std::fs::rename(root.path().join("3"), root.path().join("elsewhere")).unwrap();
+    wait_for_partition(&one, "orders", |partition| partition["leader"] == 1);
+    assert!(run_failing(&one, "cluster drain 1 --strict").contains("its data directory was removed"));
+}
