@@ -32,11 +32,13 @@ pub enum FindingKind {
     ClientAddressUnreachable,
     /// One of the node's TLS certificates has expired.
     CertificateExpired,
+    /// The node cannot reload a certificate or its OAuth keys, and uses the previous ones.
+    ReloadFailing,
 }
 
 impl FindingKind {
     /// All kinds, in the order of their metrics.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
@@ -49,6 +51,7 @@ impl FindingKind {
         Self::MinIsrDiffers,
         Self::ClientAddressUnreachable,
         Self::CertificateExpired,
+        Self::ReloadFailing,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -66,6 +69,7 @@ impl FindingKind {
             Self::MinIsrDiffers => "min_isr_differs",
             Self::ClientAddressUnreachable => "client_address_unreachable",
             Self::CertificateExpired => "certificate_expired",
+            Self::ReloadFailing => "reload_failing",
         }
     }
 }

@@ -210,6 +210,11 @@ impl TlsContext {
         }
     }
 
+    /// Whether this endpoint has a certificate that is valid for `host`.
+    pub fn covers_host(&self, host: &str) -> bool {
+        self.own_certificate().is_some_and(|own| check_host(own, host).is_ok())
+    }
+
     /// Derives a client configuration that trusts only this endpoint's own certificate and also presents it.
     /// Used to check a node's health from its own machine.
     pub fn loopback_client(&self) -> Arc<Self> {
@@ -362,14 +367,19 @@ impl ReloadableTls {
         self.0.lock().0.clone()
     }
 
-    /// Reloads the TLS context if a setting or a store file has changed, and returns whether it did. On error,
-    /// the previous context remains in use. Blocks.
-    pub fn reload_if_changed(&self, settings: ListenerSettings<'_>) -> Result<bool, TlsConfigError> {
+    /// Reloads the TLS context if a setting or a store file has changed, and returns whether it did. On error, or if
+    /// `check` rejects the new context, the previous one remains in use. Blocks.
+    pub fn reload_if_changed<E: From<TlsConfigError>>(
+        &self,
+        settings: ListenerSettings<'_>,
+        check: impl FnOnce(&TlsContext) -> Result<(), E>,
+    ) -> Result<bool, E> {
         let sources = sources(settings, &self.current().role);
         if self.0.lock().1 == sources {
             return Ok(false);
         }
         let reloaded = TlsContext::load(settings, self.current().role.clone())?;
+        check(&reloaded)?;
         *self.0.lock() = (reloaded, sources);
         Ok(true)
     }

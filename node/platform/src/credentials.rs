@@ -17,8 +17,8 @@ use highwater_security::error::{OAuthError, TlsConfigError};
 use highwater_security::{JwksValidator, MaybeTlsStream, NodeTrustPolicy, ReloadableTls, TlsRole};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -45,6 +45,17 @@ pub enum CredentialsError {
     HandshakeThreads(#[source] io::Error),
 }
 
+/// The reason why a listener keeps its old certificates.
+#[derive(Debug, thiserror::Error)]
+enum ReloadError {
+    #[error(transparent)]
+    Invalid(#[from] TlsConfigError),
+    #[error(
+        "the new certificate is not valid for the advertised host {0}. Issue one that is, or restart the node to use it anyway"
+    )]
+    WrongHost(String),
+}
+
 /// The reloadable TLS configuration of one listener or port.
 #[derive(Debug)]
 pub struct ListenerTls {
@@ -54,6 +65,8 @@ pub struct ListenerTls {
     listener: String,
     /// The listener's or port's most recently loaded certificate and trusted certificate authorities.
     pub tls: ReloadableTls,
+    /// The host that clients or peers connect to, once [`Self::check_host`] has been called.
+    advertised_host: OnceLock<String>,
 }
 
 impl ListenerTls {
@@ -65,14 +78,33 @@ impl ListenerTls {
     ) -> Result<Arc<Self>, CredentialsError> {
         let tls = ReloadableTls::load(ListenerSettings::from_static_config(&config.fixed, listener), role)
             .map_err(|source| CredentialsError::Tls { title: title.to_owned(), source })?;
-        Ok(Arc::new(Self { title: title.to_owned(), listener: listener.to_owned(), tls }))
+        Ok(Arc::new(Self {
+            title: title.to_owned(),
+            listener: listener.to_owned(),
+            tls,
+            advertised_host: OnceLock::new(),
+        }))
     }
 
-    /// Logs a warning if clients that connect to `host` will probably reject the certificate.
+    /// Logs a warning if clients that connect to `host` will probably reject the certificate. Later reloads must not drop
+    /// that host.
     pub fn check_host(&self, host: &str) {
+        self.advertised_host.get_or_init(|| host.to_owned());
         if let Some(warning) = self.tls.current().certificate_warning(host) {
             tracing::warn!("{}: connections may fail: {warning}", self.title);
         }
+    }
+
+    /// Loads changed certificates, and returns whether there were any. Like Kafka, refuses a certificate that has lost the
+    /// advertised host, because every new connection would fail.
+    fn reload(&self, settings: ListenerSettings<'_>) -> Result<bool, ReloadError> {
+        let current = self.tls.current();
+        self.tls.reload_if_changed(settings, |reloaded| match self.advertised_host.get() {
+            Some(host) if current.covers_host(host) && !reloaded.covers_host(host) => {
+                Err(ReloadError::WrongHost(host.clone()))
+            }
+            _ => Ok(()),
+        })
     }
 
     fn log_certificate(&self) {
@@ -234,6 +266,7 @@ impl NodeCredentials {
             let Some(security) = security.upgrade() else { return };
             security.set_listeners_without_keys(self.listeners_without_keys());
             security.set_certificate_expiry(self.expiry());
+            security.set_reload_failing(!errors.is_empty());
         };
         std::thread::Builder::new().name("hw-keys".to_owned()).spawn(reload_loop).map(drop)
     }
@@ -248,10 +281,9 @@ impl NodeCredentials {
     fn reload(&self, view: &NodeView, previous_errors: &[String]) -> Vec<String> {
         let (image, mut errors) = (view.image(), Vec::new());
         for tls in self.all_tls() {
-            match tls.tls.reload_if_changed(ListenerSettings::new(
-                image.layers(view.id(), view.static_config()),
-                &tls.listener,
-            )) {
+            match tls
+                .reload(ListenerSettings::new(image.layers(view.id(), view.static_config()), &tls.listener))
+            {
                 Ok(true) => tls.log_certificate(),
                 Ok(false) => {}
                 Err(reason) => errors.push(format!("{} keeps its old certificates: {reason}", tls.title)),

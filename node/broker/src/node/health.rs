@@ -44,6 +44,7 @@ impl Node {
         findings.extend(self.truncated_records_finding());
         findings.extend(self.unsaved_records_finding());
         findings.extend(self.security().findings());
+        findings.extend(self.security().reload_finding());
         findings.extend(self.health_gauges().certificate_finding(self.id()));
         findings.extend(shared_address_finding(&self.image(), self.id()));
         if self.controller().is_active() {

@@ -4,6 +4,7 @@ use super::NodeSecurity;
 use crate::config::{ISSUER_REMEDY, SaslSource, SettingUsage};
 use highwater_core::health::{FindingKind, NodeFinding};
 use highwater_core::security::anonymous::HttpApi;
+use std::sync::atomic::Ordering;
 
 /// The node's ports, and the warnings about them that currently apply and have been logged.
 #[derive(Debug)]
@@ -18,6 +19,18 @@ impl NodeSecurity {
     pub fn enable_diagnostics(&self, usage: SettingUsage) {
         *self.diagnostics.lock() = Some(Diagnostics { usage, logged_warnings: Vec::new() });
         self.log_new_warnings();
+    }
+
+    /// Records whether the latest reload of a certificate or of OAuth keys has failed.
+    pub fn set_reload_failing(&self, is_failing: bool) {
+        self.is_reload_failing.store(is_failing, Ordering::Relaxed);
+    }
+
+    pub(crate) fn reload_finding(&self) -> Option<NodeFinding> {
+        let problem = "it cannot reload its certificates or OAuth keys, and may not work after a restart";
+        let remedy = "The node's log names the cause. Remove it before you stop the node.";
+        let is_failing = self.is_reload_failing.load(Ordering::Relaxed);
+        is_failing.then(|| NodeFinding::new(self.view.id(), FindingKind::ReloadFailing, problem, remedy))
     }
 
     /// Returns a health finding for each port that accepts OAuth tokens of any issuer.

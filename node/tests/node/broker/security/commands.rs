@@ -178,6 +178,10 @@ fn a_certificate_maps_to_a_principal_and_is_renewed_without_a_restart() {
     std::fs::write(file("node-1.pem"), "half a file").unwrap();
     secured.broker.wait_for_log("listener SSL keeps its old certificates");
     secured.run("client-billing", "acl list", &["no rules"]);
+    run(&secured.dir, "secure init elsewhere --node elsewhere.invalid");
+    std::fs::rename(file("elsewhere/node-1.pem"), file("node-1.pem")).unwrap();
+    secured.broker.wait_for_log("the new certificate is not valid for the advertised host");
+    secured.run("client-billing", "cluster nodes", &["it cannot reload its certificates"]);
 
     let args = format!(
         "config set --broker 1 listener.name.ssl.ssl.truststore.location={}",
