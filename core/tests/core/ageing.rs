@@ -6,6 +6,7 @@ use highwater_core::ids::BrokerId;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
+const MINUTE_MS: i64 = 60_000;
 const WAIT: Duration = Duration::from_secs(3600);
 const GAP_MAX: Duration = Duration::from_secs(600);
 
@@ -155,7 +156,6 @@ fn extreme_reports_never_advance_the_ageing_time() {
 
 #[test]
 fn a_new_node_waits_for_a_jump_that_most_nodes_distrust() {
-    const MINUTE_MS: i64 = 60_000;
     // The local clock, the minutes that each peer distrusts of its clock at minute 120, the minutes that the local node
     // must then distrust, and whether a peer confirms the local time.
     let cases: [(i64, &[i64], i64, bool); 5] = [
