@@ -16,6 +16,9 @@ use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use std::sync::Arc;
 
+const SETTINGS_DROPPED: &str = "\nThe mirror does not send its saved credentials to a new source address or --schemas URL. \
+    Repeat the command with --source-config.";
+
 /// What a definition declares about the use of the target cluster.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
@@ -95,13 +98,22 @@ impl MirrorService {
     ) -> Result<(SourceCatalog, Vec<String>), MirrorRejection> {
         mirror.cluster_id.clear();
         mirror.is_paused = false;
-        if let Some(existing) = image.mirrors().get(name) {
+        let existing = image.mirrors().get(name);
+        if let Some(existing) = existing {
             inherit_credentials(existing, mirror);
         }
+        let has_dropped_settings =
+            existing.is_some_and(|it| has_client_settings(it) && !has_client_settings(mirror));
         plan::check_definition(image, name, mirror)?;
         plan::set_options(image, self.plan_context(), name, options)?;
         let selection = MirrorSelection::compile(mirror, options)?;
-        let catalog = self.read_new_source(image, name, mirror, &selection).await?;
+        let catalog =
+            self.read_new_source(image, name, mirror, &selection).await.map_err(|mut rejection| {
+                if has_dropped_settings {
+                    rejection.message += SETTINGS_DROPPED;
+                }
+                rejection
+            })?;
         mirror.cluster_id.clone_from(&catalog.cluster_id);
         if let Some(url) = &mirror.schemas_url
             && image.mirrors().get(name).is_some_and(|it| it.schemas_url != mirror.schemas_url)
@@ -262,12 +274,15 @@ impl MirrorService {
 /// no `--source-config`. Does so only if the bootstrap servers are unchanged and the registry URL is unchanged
 /// or removed, so that the secrets are never sent to another address.
 fn inherit_credentials(existing: &Mirror, requested: &mut Mirror) {
-    let has_no_settings =
-        decode_client_settings(&requested.client).is_some_and(|settings| settings.is_empty());
     let has_same_registry = requested.schemas_url.is_none() || requested.schemas_url == existing.schemas_url;
-    if has_no_settings && requested.bootstrap == existing.bootstrap && has_same_registry {
+    if !has_client_settings(requested) && requested.bootstrap == existing.bootstrap && has_same_registry {
         requested.client = existing.client.clone();
     }
+}
+
+/// Whether `mirror` has settings for its source's clients, even if they cannot be decoded.
+fn has_client_settings(mirror: &Mirror) -> bool {
+    decode_client_settings(&mirror.client).is_none_or(|settings| !settings.is_empty())
 }
 
 /// Describes each ACL that `image` has and `other` lacks.
