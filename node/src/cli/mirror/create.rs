@@ -118,7 +118,7 @@ impl CreateArgs {
     /// Returns what the flags make of the `known` mirror, or of a new one.
     fn definition(&self, known: Option<MirrorStatus>) -> Result<(Mirror, MirrorOptions), CliError> {
         let mut retained = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
-        self.end_exclusion.iter().for_each(|typed| end_exclusions(&mut retained, typed));
+        self.end_exclusion.iter().try_for_each(|typed| end_exclusions(&mut retained, typed))?;
         let has_writable_topic = known.iter().flat_map(|it| &it.topics).any(|it| it.phase.is_writable());
         let mut mirror = known.map_or_else(default_mirror, |known| known.mirror);
         let mut options = retained.clone();

@@ -4,6 +4,7 @@
 use clap::Args;
 use highwater_command_support::output::note;
 use highwater_core::metadata::{Mirror, MirrorOptions};
+use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
@@ -158,19 +159,28 @@ pub(super) struct EarlierExclusions<'a> {
 }
 
 /// Removes the exclusions that `typed` lists, whether of topics, groups, ACLs or settings. One that does not exist is only
-/// reported, so that the command can be repeated.
-pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) {
+/// reported, so that the command can be repeated. Fails if it is a name that a wider exclusion matches.
+pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result<(), CliError> {
     if may_be_distinguished_name(typed) {
         end_exclusion(options, &typed.replace(',', "\\,"));
     }
     for part in alternatives(typed).into_iter().map(str::trim).filter(|it| !it.is_empty()) {
-        if !end_exclusion(options, part) {
-            note(format!(
-                "the mirror has no exclusion '{part}'; it excludes: {}",
-                describe_exclusions(options)
-            ));
+        if end_exclusion(options, part) {
+            continue;
         }
+        let problem =
+            format!("this mirror has no exclusion '{part}'; it excludes: {}", describe_exclusions(options));
+        let matches = |pattern: &&String| {
+            Pattern::compile(pattern, PatternLimits::FILTER).is_ok_and(|it| it.matches(part))
+        };
+        if [&options.excluded_topics, &options.excluded_groups, &options.excluded_acls].iter().any(matches) {
+            return Err(CliError::new(format!(
+                "{problem}\n  end the pattern that matches it, and exclude the rest again"
+            )));
+        }
+        note(problem);
     }
+    Ok(())
 }
 
 /// Removes one exclusion, and returns whether it existed.

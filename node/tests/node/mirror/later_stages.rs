@@ -58,7 +58,7 @@ fn a_later_stage_ends_earlier_exclusions_only_by_name() {
         for user in ["ANONYMOUS", "legacy", "CN=ann,O=shop"] {
             old.run_ok(&format!("acl allow --user {user} --operation all --topic *"));
         }
-        let exclusions = "--exclude-topics refunds --exclude-groups billing --exclude-acls CN=ann,O=shop --exclude-acls legacy";
+        let exclusions = "--exclude-topics refunds --exclude-groups billing --exclude-acls CN=ann,O=shop --exclude-acls leg*";
         start_stage(old, new, &format!("orders {exclusions}"));
         new.run_ok("mirror promote old");
 
@@ -70,6 +70,7 @@ fn a_later_stage_ends_earlier_exclusions_only_by_name() {
         }
         let acls = new.run_ok("acl list");
         assert!(!acls.contains("legacy") && !acls.contains("CN=ann"), "{acls}");
+        new.assert_output("mirror create old --end-exclusion legacy", 1, "end the pattern that matches it");
         new.run_ok("mirror create old --end-exclusion CN=ann,O=shop --wait");
         assert!(new.run_ok("acl list").contains("CN=ann,O=shop"));
     });
