@@ -128,8 +128,9 @@ impl SyncDraft<'_> {
             may_share_requests(grant, revoked)
                 && (grant.resource_type != ResourceType::Topic || reopens_topic(revoked))
         })?;
+        let detail = if revoked == grant { String::new() } else { format!(" ({revoked})") };
         let sentence = format!(
-            "This ACL is not copied, because it would restore access that was revoked here ({revoked}): {grant}. \
+            "This ACL is not copied, because it would restore access that was revoked here{detail}: {grant}. \
              `highwater acl allow` sets it here."
         );
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls))
@@ -371,7 +372,7 @@ impl SyncDraft<'_> {
         if !image.supports_redundancy() || self.mirror.is_paused {
             return;
         }
-        let needs_entries = !self.is_source_promoted && !image.mirrors().is_standby(self.name);
+        let needs_entries = !image.mirrors().is_standby(self.name);
         for acl in image.security().acls.iter() {
             let rule = CopiedRule::ReleasedAcl(acl.clone());
             if self.is_full() || self.inherited_rules.contains(&rule) {

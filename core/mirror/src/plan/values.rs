@@ -42,6 +42,9 @@ impl SyncDraft<'_> {
             (self.copied_values(&self.copied_rules), self.copied_values(&self.copied_by_siblings));
         let mut local =
             if self.may_have_trial_values(topics) { self.selected_group_settings() } else { Vec::new() };
+        if self.is_source_promoted {
+            local.extend(self.quota_keys());
+        }
         local.retain(|key| !copied_by_siblings.contains_key(key));
         let leftovers = self.leftover_values(topics);
         let keys = source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers);
@@ -103,13 +106,22 @@ impl SyncDraft<'_> {
         topics.values_left_by_other_sources().filter_map(leftover).collect()
     }
 
-    /// Whether a value that an operator has set in the target may be left over from a rehearsal.
+    /// Whether a value that an operator has set in the target may be left over from a rehearsal or, in a failback, from
+    /// before the migration.
     fn may_have_trial_values(&self, topics: &TargetTopics) -> bool {
         let has_deleted_trial_mirror = !self.is_add_only
             && self.inherited_rules.iter().any(|rule| matches!(rule, CopiedRule::Value(..)));
         topics.is_declared_standby()
+            || self.is_source_promoted
             || has_deleted_trial_mirror
             || self.copied_rules.contains(&CopiedRule::RepeatedCopy)
+    }
+
+    /// Iterates over the quotas of the target.
+    fn quota_keys(&self) -> impl Iterator<Item = ValueKey> {
+        self.image().quotas().flat_map(|(entity, values)| {
+            values.keys().map(|name| (ValueOwner::Clients(entity.clone()), name.clone()))
+        })
     }
 
     /// Returns the settings that the selected groups have in the target.

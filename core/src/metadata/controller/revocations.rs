@@ -1,33 +1,36 @@
-//! Remembers the grants that an operator revokes between the stages of a migration.
+//! Remembers the grants that an operator revokes while no mirror of a known source follows its ACLs.
 //!
-//! A running mirror notices such a revocation itself. Without one, the next stage could not tell a revoked grant from a
+//! A running mirror notices such a revocation itself. Without one, the next stage or attempt could not tell a revoked grant from a
 //! new grant of the source, and would copy it.
 
 use crate::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SourceRecord};
 use crate::security::{Acl, Permission};
 use crate::sorted::SortedSet;
 
-/// The number of revoked grants, of all sources together, beyond which no more are added between stages. A cluster keeps
+/// The number of revoked grants, of all sources together, beyond which no more are added here. A cluster keeps
 /// the history long after its migration, and its applications may create and delete ACLs constantly.
 const REVOKED_GRANTS_MAX: usize = 1000;
 
-/// Plans to add the grants among the `deleted` ACLs to the history of each source that is between two stages.
+/// Plans to add the grants among the `deleted` ACLs to the history of each source whose ACLs no mirror is copying.
 pub(super) fn record_revoked_grants(image: &MetadataImage, deleted: &SortedSet<Acl>) -> Vec<Record> {
     let mirrors = image.mirrors();
     let history = mirrors.history();
     let mut recorded_count = 0;
     let mut entries = Vec::new();
-    for cluster_id in history.cluster_ids() {
+    let mirrored_ids = mirrors.iter().map(|(_, mirror)| mirror.cluster_id.as_str());
+    for cluster_id in SortedSet::from_iter(history.cluster_ids().into_iter().chain(mirrored_ids)) {
+        let of_source = || mirrors.iter().filter(|(_, mirror)| mirror.cluster_id == cluster_id);
         let mut known = SortedSet::new();
-        for rule in history.rules_of(cluster_id) {
+        for rule in
+            history.rules_of(cluster_id).chain(of_source().flat_map(|(name, _)| mirrors.rules_of(name)))
+        {
             if let CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) | CopiedRule::RevokedGrant(acl) = rule
             {
                 known.insert(acl);
             }
             recorded_count += usize::from(matches!(rule, CopiedRule::RevokedGrant(_)));
         }
-        let is_followed = mirrors.iter().any(|(_, it)| it.cluster_id == cluster_id && it.should_copy_rules);
-        if is_followed || !mirrors.has_migrated_from(cluster_id) {
+        if of_source().any(|(_, mirror)| mirror.should_copy_rules && !mirror.is_paused) {
             continue;
         }
         let grants = deleted.iter().filter(|acl| acl.permission == Permission::Allow && !known.contains(acl));

@@ -89,3 +89,44 @@ fn a_revocation_that_waits_for_a_decision_appears_in_the_metrics() {
     old.run_ok("acl remove --user etl");
     eventually(&metric(1), || target.admin_get("/metrics").1);
 }
+
+#[test]
+fn a_grant_that_was_revoked_after_a_trial_or_during_a_pause_stays_revoked() {
+    for interruption in ["mirror delete old --delete-topics --execute", "mirror pause old"] {
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("topic create orders");
+            old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+            start_stage(old, new, "orders");
+            new.run_ok(interruption);
+            for cluster in [old, new] {
+                cluster.run_ok("acl allow --user bob --operation read --topic orders");
+            }
+            new.run_ok("acl remove --user bob");
+            if interruption.contains("pause") {
+                new.run_ok("mirror resume old");
+            }
+            start_stage(old, new, "orders");
+            new.assert_output("mirror promote old", 1, "would restore access that was revoked here");
+            assert!(!new.run_ok("acl list").contains("bob"));
+        });
+    }
+}
+
+#[test]
+fn a_failback_keeps_revocations_and_reports_outdated_settings() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+        old.run_ok("acl allow --user bob --operation read --topic orders");
+        old.run_ok("group alter billing --config consumer.session.timeout.ms=50000");
+        old.run_ok("group reset-offsets billing --topic orders --to-earliest --execute");
+        complete_stage(old, new, "orders");
+        new.run_ok("group alter billing --config consumer.session.timeout.ms=55000");
+        old.run_ok("topic delete orders");
+        start_stage(new, old, "orders");
+        old.run_ok("acl remove --user bob");
+        old.assert_output("mirror promote old", 1, "is 50000 here, and 55000 at the source");
+        old.run_ok("mirror promote old --accept acls");
+        assert!(!old.run_ok("acl list").contains("bob"));
+    });
+}
