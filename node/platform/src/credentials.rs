@@ -12,13 +12,14 @@ use highwater_broker::view::NodeView;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, SecurityProtocol};
 use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
 use highwater_net_tcp::{Listen, TcpListen};
 use highwater_security::error::{OAuthError, TlsConfigError};
 use highwater_security::{JwksValidator, MaybeTlsStream, NodeTrustPolicy, ReloadableTls, TlsRole};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -66,7 +67,7 @@ pub struct ListenerTls {
     /// The listener's or port's most recently loaded certificate and trusted certificate authorities.
     pub tls: ReloadableTls,
     /// The host that clients or peers connect to, once [`Self::check_host`] has been called.
-    advertised_host: OnceLock<String>,
+    advertised_host: Mutex<Option<String>>,
 }
 
 impl ListenerTls {
@@ -82,14 +83,14 @@ impl ListenerTls {
             title: title.to_owned(),
             listener: listener.to_owned(),
             tls,
-            advertised_host: OnceLock::new(),
+            advertised_host: Mutex::default(),
         }))
     }
 
     /// Logs a warning if clients that connect to `host` will probably reject the certificate. Later reloads must not drop
     /// that host.
     pub fn check_host(&self, host: &str) {
-        self.advertised_host.get_or_init(|| host.to_owned());
+        *self.advertised_host.lock() = Some(host.to_owned());
         if let Some(warning) = self.tls.current().certificate_warning(host) {
             tracing::warn!("{}: connections may fail: {warning}", self.title);
         }
@@ -99,7 +100,8 @@ impl ListenerTls {
     /// advertised host, because every new connection would fail.
     fn reload(&self, settings: ListenerSettings<'_>) -> Result<bool, ReloadError> {
         let current = self.tls.current();
-        self.tls.reload_if_changed(settings, |reloaded| match self.advertised_host.get() {
+        let advertised_host = self.advertised_host.lock().clone();
+        self.tls.reload_if_changed(settings, |reloaded| match &advertised_host {
             Some(host) if current.covers_host(host) && !reloaded.covers_host(host) => {
                 Err(ReloadError::WrongHost(host.clone()))
             }

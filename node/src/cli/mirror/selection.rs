@@ -90,7 +90,8 @@ impl SelectionArgs {
         let mut repeated = MirrorOptions::default();
         self.exclude(&mut repeated)?;
         let compile = |options| MirrorSelection::compile(mirror, options).map_err(CliError::usage);
-        let [all, repeated] = [compile(options)?, compile(&repeated)?];
+        let all = compile(options)?;
+        let repeated = compile(&repeated)?;
         let [topics, groups] =
             [self.topics.join(",").replace(char::is_whitespace, ","), self.groups.join(",")];
         let topics =

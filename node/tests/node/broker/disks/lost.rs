@@ -129,7 +129,8 @@ fn a_node_that_created_its_own_cluster_cannot_start_as_a_member_of_another() {
 
 #[test]
 fn an_unclean_election_lowers_the_offsets_of_the_lost_records() {
-    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    let root = tempfile::tempdir().unwrap();
+    let nodes = Nodes::new();
     let serve = |id| nodes.in_dir(id, root.path()).set("offsets.topic.num.partitions=1");
     let [one, _two, _three] = start_together([1, 2, 3].map(serve));
     run(&one, "topic create other");
@@ -149,7 +150,8 @@ fn an_unclean_election_lowers_the_offsets_of_the_lost_records() {
 
 #[test]
 fn a_node_whose_data_directory_is_removed_hands_over_its_partitions() {
-    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    let root = tempfile::tempdir().unwrap();
+    let nodes = Nodes::new();
     let [one, _two, _three] = start_together([1, 2, 3].map(|id| nodes.in_dir(id, root.path())));
     create_topic_on(&one, "orders", &[3, 1]);
     run(&one, "cluster elect orders");
