@@ -192,22 +192,37 @@ fn membership(node: &Node) -> Result<(), ProbeError> {
     }
 }
 
+/// The partitions that [`sync`] considers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SyncScope {
+    /// All partitions that are assigned to the node.
+    Assigned,
+    /// Only those that stopping the node would weaken: they have a leader, and the node is in their ISR. A restart may be
+    /// the remedy for the others.
+    Served,
+}
+
 /// Returns `Ok` if the node is ready and all replicas of its partitions and of the metadata log are in sync. Containers
 /// use this as a probe, so it ignores the lasting risks that `/riskz` reports.
-pub(crate) async fn sync(stage: &Stage) -> Result<(), ProbeError> {
+pub(crate) async fn sync(stage: &Stage, scope: SyncScope) -> Result<(), ProbeError> {
     readiness(stage)?;
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
     let id = node.id();
     let image = node.image();
     let (mut all, mut leaderless, mut incomplete) = (0, 0, 0);
     for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
-        if partition.replicas.contains(&id) {
+        let is_in_scope = match scope {
+            SyncScope::Assigned => partition.replicas.contains(&id),
+            SyncScope::Served => partition.leader.is_some() && partition.isr.contains(&id),
+        };
+        if is_in_scope {
             all += 1;
             leaderless += usize::from(partition.leader.is_none());
             incomplete += usize::from(partition.has_out_of_sync_replica());
         }
     }
-    match (leaderless, incomplete, node.partition_table().counts().1) {
+    let failed = if scope == SyncScope::Assigned { node.partition_table().counts().1 } else { 0 };
+    match (leaderless, incomplete, failed) {
         (0, 0, 0) => check_votes(node).await,
         (_, _, failed) => Err(ProbeError::OutOfSync { all, leaderless, incomplete, failed }),
     }

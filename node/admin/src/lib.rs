@@ -283,8 +283,10 @@ async fn http_readiness_probe(State(admin): State<Admin>) -> Response {
     contain_task(HANDLER_TASK_NAME, async { probe_response(health::http_readiness(&admin.stage())) }).await
 }
 
-async fn sync_probe(State(admin): State<Admin>) -> Response {
-    contain_task(HANDLER_TASK_NAME, async { probe_response(health::sync(&admin.stage()).await) }).await
+async fn sync_probe(State(admin): State<Admin>, request: Request) -> Response {
+    let is_stopping = request.uri().query() == Some("stopping");
+    let scope = if is_stopping { health::SyncScope::Served } else { health::SyncScope::Assigned };
+    contain_task(HANDLER_TASK_NAME, async { probe_response(health::sync(&admin.stage(), scope).await) }).await
 }
 
 async fn risk_probe(State(admin): State<Admin>) -> Response {

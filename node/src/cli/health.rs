@@ -1,6 +1,7 @@
 //! `highwater health`: for health checks that can run a program and nothing else, as in a container without a shell.
 
 use super::serve::default_admin_port;
+use super::stop_wait::{Probes, StopOutcome, StopWait};
 use crate::cli::settings::{self, SettingsArgs};
 use clap::Args;
 use highwater_broker::config::{AdminListener, HostPort, NodeConfig};
@@ -59,7 +60,8 @@ pub(super) struct HealthArgs {
     strict: bool,
     /// Wait up to this many seconds for the node's partitions and the metadata quorum to be in sync. The command
     /// succeeds once both have stayed in sync for ten seconds. If the node is not serving clients, the command stops
-    /// waiting and succeeds. Use this flag before you stop the node, for example in a Kubernetes pre-stop hook
+    /// waiting and succeeds. If another node stops only during the wait, as when you delete a whole cluster, the command
+    /// waits at most five more minutes. Use this flag before you stop the node, for example in a Kubernetes pre-stop hook
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
     before_stop: Option<u32>,
 }
@@ -125,37 +127,25 @@ async fn wait_until_stoppable(
     tls: Option<Arc<TlsContext>>,
     wait_max: Duration,
 ) -> Result<&'static str, CliError> {
-    // One slow response does not show that the node is out of service.
-    const FAILED_PROBES_MAX: u32 = 5;
-    // A node that has just died counts as in sync until its session expires, so one success proves little.
-    const SYNCED_PROBES_MIN: u32 = 10;
     let started_at = tokio::time::Instant::now();
     let probe = async |path: &str| {
         tokio::time::timeout(RESPONSE_TIMEOUT, http_get(at, tls.clone(), path)).await.ok()?.ok()
     };
-    let mut failed_probes = 0;
-    let mut synced_probes = 0;
+    let mut wait = StopWait::new(wait_max);
     loop {
-        let obstacle = match probe("/syncz").await {
+        let obstacle = match probe("/syncz?stopping").await {
             Some((200, _)) => None,
             Some((_, reason)) => Some(reason),
             None => Some(format!("no node responds at {at}")),
         };
-        synced_probes = if obstacle.is_none() { synced_probes + 1 } else { 0 };
-        if synced_probes > SYNCED_PROBES_MIN {
-            return Ok("ok");
-        }
         let is_serving = matches!(probe("/readyz").await, Some((200, _)));
-        failed_probes = if is_serving { 0 } else { failed_probes + 1 };
-        if failed_probes == FAILED_PROBES_MAX {
-            return Ok("the node serves no clients");
+        let probes = Probes { is_synced: obstacle.is_none(), is_serving };
+        match wait.observe(started_at.elapsed(), probes) {
+            Some(StopOutcome::Synced) => return Ok("ok"),
+            Some(StopOutcome::NotServing) => return Ok("the node serves no clients"),
+            Some(StopOutcome::TimedOut) => return Err(CliError::new(obstacle.unwrap_or_default().trim())),
+            None => tokio::time::sleep(Duration::from_secs(1)).await,
         }
-        if let Some(obstacle) = obstacle
-            && started_at.elapsed() >= wait_max
-        {
-            return Err(CliError::new(obstacle.trim()));
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 

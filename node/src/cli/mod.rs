@@ -24,6 +24,7 @@ mod secure;
 pub mod serve;
 mod settings;
 mod sim;
+mod stop_wait;
 mod test;
 mod topic;
 mod txn;
