@@ -18,6 +18,7 @@ use crate::config::{ConfigLayers, ConfigMap, TOPIC, parse_long};
 use crate::health::{FindingKind, NodeFinding};
 use crate::ids::{BrokerId, TopicId};
 use crate::planted;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -89,7 +90,49 @@ impl fmt::Display for OverriddenSetting {
     }
 }
 
+/// A cluster-wide value that only one broker's static configuration upholds, so that it ends with that broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpheldSetting {
+    pub broker: BrokerId,
+    pub name: String,
+    pub value: String,
+    /// The less safe value that applies once the broker is unregistered.
+    pub fallback: String,
+}
+
+impl UpheldSetting {
+    /// Whether the fallback makes records, offsets or backups expire earlier.
+    pub fn can_delete_data(&self) -> bool {
+        ["log.", "offsets.", "highwater.tiering."].iter().any(|prefix| self.name.starts_with(prefix))
+    }
+}
+
 impl MetadataImage {
+    /// Returns the settings that would become less safe if one broker were unregistered. Omits those that have a dynamic
+    /// cluster-wide default.
+    pub fn upheld_settings(&self) -> Vec<UpheldSetting> {
+        let cluster_defaults = self.config(&ConfigResource::BrokerDefault);
+        let mut upheld = Vec::new();
+        for setting in AGREED_SETTINGS.iter().filter(|setting| !cluster_defaults.contains_key(setting.name)) {
+            let Some(value) = self.agreed.get(setting.name) else { continue };
+            let announced = Vec::from_iter(
+                self.brokers().filter_map(|(id, broker)| Some((id, broker.announced_value(setting)?))),
+            );
+            for (broker, _) in &announced {
+                let others =
+                    announced.iter().filter(|(id, _)| id != broker).map(|(_, value)| (*value).to_owned());
+                let fallback = others.reduce(|safest, value| setting.safer_value(&safest, &value));
+                upheld.extend(fallback.filter(|fallback| fallback != value).map(|fallback| UpheldSetting {
+                    broker: *broker,
+                    name: setting.name.to_owned(),
+                    value: value.clone(),
+                    fallback,
+                }));
+            }
+        }
+        upheld
+    }
+
     /// Returns, for each setting that must have one value across the cluster, the safest value that any
     /// registered broker has announced. Omits settings that no broker has announced.
     pub(super) fn safest_announced(&self) -> ConfigMap {

@@ -38,7 +38,7 @@ mod topic_defaults;
 pub(crate) mod topic_name;
 pub mod voting;
 
-pub use agreement::{OverriddenSetting, announce_settings};
+pub use agreement::{OverriddenSetting, UpheldSetting, announce_settings};
 pub(crate) use controller::drained_brokers;
 pub use controller::{
     AlteredPartitions, BrokerRegistrationAttempt, BrokerSessions, CommittedMetadata, Controller,

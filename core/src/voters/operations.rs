@@ -114,6 +114,9 @@ pub struct Departures {
     pub decommissioning: Vec<BrokerId>,
     /// The voters whose vote no other node can take now.
     pub voters_without_successor: Vec<BrokerId>,
+    /// The settings that would become less safe if a broker were unregistered.
+    #[serde(default)]
+    pub upheld_settings: Vec<crate::metadata::UpheldSetting>,
 }
 
 impl ControlOperation for DescribeDepartures {

@@ -77,6 +77,7 @@ impl<'a> VoterPlanner<'a> {
         let has_no_successor =
             |id: &BrokerId| !self.image.supports_redundancy() || self.successor(*id).is_err();
         Departures {
+            upheld_settings: self.image.upheld_settings(),
             drained: self.drained.iter().copied().filter(|id| !self.image.is_decommissioning(*id)).collect(),
             decommissioning: self.image.membership().decommissioning.iter().copied().collect(),
             voters_without_successor: self.members.iter().copied().filter(has_no_successor).collect(),

@@ -5,7 +5,7 @@ use super::quorum::{self, Quorum};
 use super::spread::{self, Move};
 use super::state::{self, DRAINED, Partition, accept, until_none_left};
 use super::voters::{alter_membership, voter_ids};
-use super::{NodeArg, hidden, leaders, reassign, safe_stop, strays, voters};
+use super::{NodeArg, hidden, leaders, reassign, safe_stop, strays, upheld_settings, voters};
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_command_support::Output;
@@ -84,6 +84,9 @@ pub(in crate::cli) struct DecommissionArgs {
     /// Limit the traffic for moving replicas: each broker sends and receives at most this many bytes per second
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
+    /// Unregister the node even if the other brokers' settings files then make data expire earlier
+    #[arg(long)]
+    allow_weaker_settings: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -327,6 +330,8 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     permissions::check_alter_cluster(client).await?;
     let quorum = describe_quorum(client).await?;
     warn_about_vote(client, quorum.as_ref(), node).await?;
+    let upheld = upheld_settings::UpheldSettings::read(client, node).await?;
+    upheld.warn();
     if dry_run {
         check_configurable(client, node).await?;
         warn_about_leaderless(&placement, &assigned);
@@ -353,6 +358,9 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
         let findings =
             strays::findings_of(client, node, FindingKind::LostRecords).await.map_err(incomplete)?;
         return Ok(Decommissioned { findings, ..done });
+    }
+    if !args.allow_weaker_settings {
+        upheld.check_no_data_expires().map_err(incomplete)?;
     }
     set_drained(client, node, false).await?;
     unregister(client, node).await?;

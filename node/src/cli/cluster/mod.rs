@@ -28,6 +28,7 @@ mod state;
 mod stray_records;
 mod strays;
 mod throttle;
+mod upheld_settings;
 mod voters;
 
 pub(super) use each::{BrokerResponses, each_broker};

@@ -142,3 +142,19 @@ fn drain_and_decommission_count_the_topics_that_the_user_may_not_describe() {
     let refusal = try_run(&broker, &["cluster", "under-replicated", "--wait", "0"]).unwrap_err();
     assert!(refusal.contains("neither the cluster nor any topic"), "{refusal}");
 }
+
+#[test]
+fn decommission_keeps_the_node_whose_file_has_the_longest_retention() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(dir.path(), "1").start();
+    let two = join(node(dir.path(), "2").set("process.roles=broker").set("log.retention.ms=-1"), &one);
+    run_ok(&one, &["cluster", "decommission", "2"]);
+    two.stop_cleanly();
+    wait_for_output(&one, &["cluster", "nodes"], |output| output.contains("fenced"));
+    let error = try_run(&one, &["cluster", "decommission", "2"]).unwrap_err();
+    assert!(error.contains("log.retention.ms changes from -1 to 604800000"), "{error}");
+    assert_eq!(
+        run_ok(&one, &["cluster", "decommission", "2", "--allow-weaker-settings"]),
+        "node 2 is forgotten\n"
+    );
+}
