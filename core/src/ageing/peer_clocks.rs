@@ -137,7 +137,8 @@ impl PeerClocks {
             return 0;
         }
         let leads_ms = self.reports.values().filter(|it| it.is_fresh(now)).map(|it| it.lead_ms(now));
-        leads_ms.filter(|ms| !is_within_tolerance(*ms)).fold(0, i64::max)
+        let lead_ms = leads_ms.fold(0, i64::max);
+        if guard!(ClockAgreesWithPeers, is_within_tolerance(lead_ms)) { 0 } else { lead_ms }
     }
 
     /// Records the latest `report` of `peer`.
