@@ -367,7 +367,7 @@ pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDe
     let released = ReleasedOffsets::of(&image, &request);
     let deletion = WithDurability { request: OffsetDelete(request), is_durable: has_durable_topic };
     let partition = coordinator.and_then(CoordinatorAccess::local_partition);
-    let (Some(released), Ok(partition)) = (released, partition) else {
+    let Some((released, partition)) = released.zip(partition.ok()) else {
         return query_named_group(coordinator, deletion, call.responder, add_rejected);
     };
     let broker = call.broker.clone();
