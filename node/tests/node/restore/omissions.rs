@@ -1,6 +1,6 @@
 //! A restore either includes or reports the changes made shortly before or after its backup.
 
-use super::{Fixture, address, numbers};
+use super::{Fixture, Retry, TEST_TIMEOUT, address, numbers};
 use crate::broker::harness::Broker;
 use highwater_tier::backup::{BACKUPS_PREFIX, BackupName};
 use std::path::PathBuf;
@@ -92,9 +92,32 @@ fn a_recreated_topic_is_backed_up_without_waiting_for_the_interval() {
     fixture.run_all(&bootstrap, &["topic delete orders", "topic create orders --partitions 2"]);
     fixture.run_ok(&bootstrap, &format!("{PRODUCE} --partition 1"));
     fixture.run_all(&bootstrap, &["topic create late --partitions 1", "produce late --file ten.txt"]);
-    let report = fixture.wait_for_backup(&[("late", 1)]);
-    let partitions = report["partitions"].as_array().unwrap();
-    assert!(partitions.iter().any(|row| row["topic"] == "orders" && row["partition"] == 1), "{report}");
+    // A backup may name a topic just before its first upload. A restore then finds the records among the later uploads.
+    Retry::within(TEST_TIMEOUT).interval_ms(100).run(|| {
+        let (_, stdout, stderr) = fixture.run("127.0.0.1:1", "restore URL --dry-run --json");
+        let report: serde_json::Value = serde_json::from_str(&stdout).unwrap_or_default();
+        let is_restorable = |topic: &str, partition: i32| {
+            let mut rows = report["partitions"].as_array().into_iter().flatten();
+            rows.any(|row| row["topic"] == topic && row["partition"] == partition && row["end_offset"] == 10)
+        };
+        if is_restorable("orders", 1) && is_restorable("late", 0) { Ok(()) } else { Err(stdout + &stderr) }
+    });
+}
+
+#[test]
+fn a_restore_includes_the_first_uploads_of_a_topic_that_was_backed_up_empty() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), &["topic create orders --partitions 1", "backup now"]);
+    let backups = fixture.objects_named("/metadata/");
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    old.kill();
+    for later in fixture.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
+        std::fs::remove_file(later).unwrap();
+    }
+    let new = fixture.idle_broker("new");
+    fixture.run_ok(&address(&new), "restore URL --force");
+    assert_eq!(fixture.run_ok(&address(&new), "consume orders"), numbers(0..10));
 }
 
 #[test]
