@@ -47,6 +47,10 @@ pub struct LogProvenance {
     /// Its membership in an ISR then says nothing about the local logs.
     is_on_other_directory: bool,
     snapshot: MetadataImage,
+    /// The committed metadata that this process found on its disk, which an earlier process has probably acted on.
+    recovered: MetadataImage,
+    /// The names of the topics that were created since the snapshot.
+    new_topics: SortedMap<TopicId, String>,
     /// The latest state of each of those partitions that has changed since the snapshot.
     changed: SortedMap<TopicPartition, PartitionState>,
     /// The partitions that have had an unclean election since the broker was last in their ISR.
@@ -61,16 +65,27 @@ impl LogProvenance {
             broker,
             directory_id,
             is_on_other_directory: false,
+            recovered: snapshot.clone(),
             snapshot,
+            new_topics: SortedMap::new(),
             changed: SortedMap::new(),
             uncleanly_elected: SortedSet::new(),
             complete_epochs: SortedMap::new(),
         }
     }
 
+    /// Adds the committed records that follow the snapshot on this broker's disk, and that lead to `image`.
+    pub fn observe_recovered(&mut self, records: &[Record], image: MetadataImage) {
+        self.observe(records);
+        self.recovered = image;
+    }
+
     /// Adds the assignments of the next committed records.
     pub fn observe(&mut self, records: &[Record]) {
         for record in records {
+            if let Record::Topic { id, name } = record {
+                self.new_topics.insert(*id, name.to_string());
+            }
             if let Record::RegisterBroker { id, registration } = record
                 && *id == self.broker
             {
@@ -105,6 +120,23 @@ impl LogProvenance {
         let epochs = image.unclean_epoch(partition).zip(self.complete_epochs.get(&partition));
         self.uncleanly_elected.contains(&partition)
             || epochs.is_some_and(|(unclean, complete)| unclean > *complete)
+    }
+
+    /// Whether a directory with the id of `partition` is an operator's copy, and not the replica's own log. That is so if
+    /// it has another name than its topic, or if an earlier process has already removed the replica. A broker drops a
+    /// log's recovery point when it removes the log.
+    pub fn is_copy(
+        &self,
+        directory_topic: &str,
+        partition: TopicPartition,
+        has_recovery_point: bool,
+    ) -> bool {
+        let id = partition.topic_id;
+        let in_snapshot = || self.snapshot.topic_by_id(id).map(|topic| &*topic.name);
+        let name = self.new_topics.get(&id).map(String::as_str).or_else(in_snapshot);
+        let was_assigned_at_start =
+            self.recovered.partition(partition).is_some_and(|state| state.replicas.contains(&self.broker));
+        name.is_some_and(|name| name != directory_topic) || (!was_assigned_at_start && !has_recovery_point)
     }
 
     fn was_assigned(&self, partition: TopicPartition) -> bool {

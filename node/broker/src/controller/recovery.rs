@@ -136,7 +136,8 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
     };
     let mut provenance = LogProvenance::new(setup.node_id, data_dir.directory_id(), base.image.clone());
     let mut cell = QuorumCell::new(quorum, base.image);
-    provenance.observe(&cell.recover(&files, known_committed)?);
+    let records = cell.recover(&files, known_committed)?;
+    provenance.observe_recovered(&records, MetadataImage::clone(cell.controller().image()));
     *data_dir.log_provenance() = Some(provenance);
     Ok(ControllerState::new(cell, files, replica))
 }

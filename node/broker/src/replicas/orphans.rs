@@ -96,7 +96,10 @@ impl LocalReplicas {
                 Some(_) => &mut reassigned,
                 None => &mut deleted,
             };
-            if can_delete_unassigned_log(provenance.as_ref(), id) {
+            let has_recovery_point = self.data_dir.recovery_points().point(id).is_some();
+            let is_copy =
+                provenance.as_ref().is_some_and(|it| it.is_copy(&log_dir.topic, id, has_recovery_point));
+            if !is_copy && can_delete_unassigned_log(provenance.as_ref(), id) {
                 if self.retain_last_copy(image, provenance.as_ref(), &log_dir.topic, id) {
                     continue;
                 }

@@ -50,3 +50,23 @@ fn a_stray_log_that_the_user_may_not_describe_is_counted_but_not_named() {
         assert!(refusal.contains("set aside") && !refusal.contains("secret"), "{command}: {refusal}");
     }
 }
+
+#[test]
+fn a_deleted_topic_whose_directory_is_put_back_can_be_adopted() {
+    let root = tempfile::tempdir().expect("a directory");
+    let [data, saved, input] = ["data", "saved", "input.txt"].map(|name| root.path().join(name));
+    std::fs::write(&input, "first\n").expect("the input is written");
+    let broker = Serve::at(&data).start();
+    run_ok(&broker, &["topic", "create", "orders", "--partitions", "1"]);
+    run_ok(&broker, &["produce", "orders", "--file", input.to_str().expect("a UTF-8 path")]);
+    broker.stop_cleanly();
+    crate::directories::copy_directory(&data.join("orders-0"), &saved);
+    let broker = Serve::at(&data).start();
+    run_ok(&broker, &["topic", "delete", "orders"]);
+    broker.stop_cleanly();
+
+    std::fs::rename(saved, data.join("orders-0")).expect("the log was removed");
+    let broker = Serve::at(&data).start();
+    run_ok(&broker, &["cluster", "strays", "adopt", "orders", "--execute"]);
+    assert_eq!(run_ok(&broker, &["consume", "orders"]), "first\n");
+}
