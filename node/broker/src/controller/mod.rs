@@ -251,6 +251,12 @@ impl StartingController {
         ids.filter_map(|id| Some((id, self.recorded_address_of(id)?)))
     }
 
+    /// Returns the peer addresses in the voter set.
+    pub(crate) fn voter_addresses(&self) -> impl Iterator<Item = (BrokerId, PeerAddress)> {
+        let voters = self.state.cell.quorum().voters().iter();
+        voters.filter_map(|(id, voter)| Some((id, bootstrap::to_peer_address(voter.endpoints.first()?))))
+    }
+
     fn recorded_address_of(&self, id: BrokerId) -> Option<PeerAddress> {
         let registered = self.image().broker(id).and_then(|broker| broker.endpoint(PEER_LISTENER));
         let as_voter = || self.state.cell.quorum().voters().get(id)?.endpoints.first();
@@ -701,7 +707,7 @@ impl ControllerCell {
     fn register_voter_addresses(&self, voters: &VoterSet) {
         for (id, voter) in voters.iter().filter(|(id, _)| *id != self.node_id) {
             if let Some(endpoint) = voter.endpoints.first() {
-                self.shell.peers.set_address(id, Some(bootstrap::to_peer_address(endpoint)));
+                self.shell.peers.set_voter_address(id, bootstrap::to_peer_address(endpoint));
             } else if let Some(address) = self.shell.peers.announced_address(id) {
                 // A controller-only node has regained its vote, and has no broker registration that contains
                 // its address.

@@ -14,6 +14,9 @@ pub(crate) struct KnownAddresses {
     pub(crate) configured: SortedMap<BrokerId, PeerAddress>,
     /// The addresses from the metadata.
     pub(crate) recorded: SortedMap<BrokerId, PeerAddress>,
+    /// The addresses in the voter set. After a move, the voter set changes before the broker registers again, and takes
+    /// effect before it is committed.
+    pub(crate) of_voters: SortedMap<BrokerId, PeerAddress>,
     /// The configured addresses of controllers whose ids are unknown.
     pub(crate) bootstrap_servers: Vec<PeerAddress>,
     /// The last process of each peer that has responded at one of these addresses. It may announce another one, as when
@@ -46,7 +49,8 @@ impl KnownAddresses {
     }
 
     fn lists(&self, peer: BrokerId, address: &PeerAddress) -> bool {
-        self.of_peer(peer).chain(&self.bootstrap_servers).any(|listed| listed == address)
+        let of_peer = self.of_peer(peer).chain(self.of_voters.get(&peer));
+        of_peer.chain(&self.bootstrap_servers).any(|listed| listed == address)
     }
 }
 
@@ -56,6 +60,16 @@ mod tests {
 
     fn address(host: &str) -> PeerAddress {
         PeerAddress { host: host.to_owned(), port: 9093 }
+    }
+
+    #[test]
+    fn a_voter_is_listed_at_its_new_address_before_it_registers_again() {
+        let voter = PeerIdentity { id: BrokerId(1), incarnation: [1; 16], directory_id: [1; 16] };
+        let mut known = KnownAddresses::default();
+        known.recorded.insert(voter.id, address("old"));
+        assert_eq!(known.listing(&voter, Some(&address("new"))), AddressListing::Unlisted);
+        known.of_voters.insert(voter.id, address("new"));
+        assert_eq!(known.listing(&voter, Some(&address("new"))), AddressListing::Listed);
     }
 
     #[test]

@@ -297,6 +297,7 @@ impl Peers {
             self.dispatcher.known_addresses.lock().recorded.insert(peer, address.clone());
         } else {
             self.dispatcher.known_addresses.lock().recorded.remove(&peer);
+            self.dispatcher.known_addresses.lock().of_voters.remove(&peer);
             self.dispatcher.clock_skew.clock.peer_clocks().remove(peer);
         }
         self.transport.set_address(peer, address);
@@ -304,6 +305,12 @@ impl Peers {
         if let (true, Some(configured)) = (is_removed, configured()) {
             self.transport.set_address(peer, Some(configured));
         }
+    }
+
+    /// Sets a peer's address from the voter set, like [`Self::set_address`].
+    pub(crate) fn set_voter_address(&self, voter: BrokerId, address: PeerAddress) {
+        self.dispatcher.known_addresses.lock().of_voters.insert(voter, address.clone());
+        self.set_address(voter, Some(address));
     }
 
     /// Returns the listening address that `peer` announced when it connected to this node, if it has connected.

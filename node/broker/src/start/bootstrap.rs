@@ -358,6 +358,7 @@ fn open_peers(
     let known = KnownAddresses {
         configured: config.initial_controllers.iter().map(|named| (named.id, named.address())).collect(),
         recorded: starting_controller.recorded_peer_addresses().collect(),
+        of_voters: starting_controller.voter_addresses().collect(),
         bootstrap_servers: config.bootstrap_servers.clone(),
         ..KnownAddresses::default()
     };
