@@ -6,7 +6,7 @@
 use super::{Downtimes, HealingPolicy, StorageReport};
 use crate::config::{BrokerConfig, ConfigMap};
 use crate::ids::{BrokerId, Offset, TopicPartition};
-use crate::metadata::{HealingMark, MetadataImage, PlanContext, Record};
+use crate::metadata::{DiskFault, HealingMark, MetadataImage, PlanContext, Record};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, from_millis};
 use std::sync::Arc;
@@ -63,6 +63,7 @@ pub struct Healer {
     reports: SortedMap<BrokerId, ReceivedReport>,
     cancelled_at: SortedMap<TopicPartition, Instant>,
     failed_at: SortedMap<(TopicPartition, BrokerId), Instant>,
+    stalled_at: SortedMap<BrokerId, Instant>,
     term: Option<ActiveTerm>,
 }
 
@@ -84,6 +85,15 @@ pub struct ClusterSnapshot {
     pub(super) expired_cancellations: SortedSet<TopicPartition>,
     /// The replicas whose logs have been failed for the healing delay.
     pub(super) lost_logs: SortedSet<(TopicPartition, BrokerId)>,
+    /// The running brokers whose disks have been stalled or removed for the healing delay.
+    pub(super) lost_disks: SortedSet<BrokerId>,
+}
+
+fn stalled_brokers(image: &MetadataImage) -> impl Iterator<Item = BrokerId> {
+    image
+        .brokers()
+        .map(|(broker, _)| broker)
+        .filter(|broker| image.disk_fault(*broker) == Some(DiskFault::Stalled))
 }
 
 impl Healer {
@@ -100,6 +110,8 @@ impl Healer {
         for replica in image.failed_replicas() {
             self.failed_at.entry(replica).or_insert(now);
         }
+        let since = |broker| self.stalled_at.get(&broker).copied().unwrap_or(now);
+        self.stalled_at = stalled_brokers(image).map(|broker| (broker, since(broker))).collect();
     }
 
     /// Stores the report that the process `incarnation` of `broker` has sent.
@@ -177,11 +189,16 @@ impl Healer {
         let mut downtimes = self.downtimes.clone();
         downtimes.observe(now, &image, &[]);
         let policy = image.healing_policy(context.node, context.static_config);
-        let has_been_failed_for_delay =
-            |replica: &_| self.failed_at.get(replica).is_some_and(|at| now.since(*at) >= policy.delay);
+        let has_lasted = |since: Option<&Instant>| since.is_some_and(|at| now.since(*at) >= policy.delay);
         ClusterSnapshot {
             now,
-            lost_logs: image.failed_replicas().filter(has_been_failed_for_delay).collect(),
+            lost_logs: image
+                .failed_replicas()
+                .filter(|replica| has_lasted(self.failed_at.get(replica)))
+                .collect(),
+            lost_disks: stalled_brokers(&image)
+                .filter(|broker| has_lasted(self.stalled_at.get(broker)))
+                .collect(),
             policy,
             config,
             node: context.node,

@@ -56,9 +56,11 @@ impl<'a> NodeTable<'a> {
         self.down_for(broker).is_some_and(|downtime| downtime >= self.snapshot.policy.delay)
     }
 
-    /// Whether a replica's broker is lost, or its log has been failed for the healing delay.
+    /// Whether a replica's broker is lost, or its log or disk has been unusable for the healing delay.
     pub(super) fn is_replica_lost(&self, partition: TopicPartition, broker: BrokerId) -> bool {
-        self.is_lost(broker) || self.snapshot.lost_logs.contains(&(partition, broker))
+        self.is_lost(broker)
+            || self.snapshot.lost_disks.contains(&broker)
+            || self.snapshot.lost_logs.contains(&(partition, broker))
     }
 
     /// Whether a broker is expected to return with its replicas. A decommissioned broker is drained too, but permanently.

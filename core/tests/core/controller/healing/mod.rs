@@ -8,7 +8,7 @@ use harness::{DELAY_SECONDS, HealingHarness};
 use highwater_core::config::BrokerConfig;
 use highwater_core::healing::{HealingMode, HealingQuota, MOVES_PER_NODE_MAX, Obstacle, RackWarning};
 use highwater_core::ids::TopicPartition;
-use highwater_core::metadata::{FORMAT_REDUNDANCY, PartitionState};
+use highwater_core::metadata::{DiskFault, FORMAT_REDUNDANCY, PartitionState};
 use highwater_core::replica::{FetchOutcome, PartitionFetchReply};
 use highwater_core::time::Instant;
 
@@ -186,6 +186,24 @@ fn a_failed_log_on_a_running_node_is_replaced_after_the_delay() {
     healing.advance(1);
     assert_eq!(healing.replicas_after_round(), "123>143");
     assert_eq!(healing.round().moves[0].reason.to_string(), "failed log");
+    healing.set_isr(&[1, 3, 4]);
+    assert_eq!(healing.replicas_after_round(), "143");
+}
+
+#[test]
+fn a_stalled_disk_is_replaced_after_an_uninterrupted_delay_but_a_full_one_is_not() {
+    let mut healing = HealingHarness::new("----", &[&[1, 2, 3]]);
+    for (fault, seconds) in [
+        (DiskFault::Stalled, DELAY_SECONDS - 1),
+        (DiskFault::Full, DELAY_SECONDS),
+        (DiskFault::Stalled, DELAY_SECONDS - 1),
+    ] {
+        healing.cluster.report_disk_health(2, Some(fault), Vec::new()).unwrap();
+        healing.advance(seconds);
+        assert_eq!(healing.replicas_after_round(), "123");
+    }
+    healing.advance(1);
+    assert_eq!(healing.replicas_after_round(), "123>143");
     healing.set_isr(&[1, 3, 4]);
     assert_eq!(healing.replicas_after_round(), "143");
 }
