@@ -215,7 +215,7 @@ impl fmt::Display for RackWarning {
         f.write_str(match self {
             Self::MixedRacks => "only some nodes have a rack. Set broker.rack on all of them",
             Self::TooFewRacks => {
-                "some partitions have more replicas than there are racks. Add a node in another rack"
+                "some partitions have more replicas than there are racks. Start the nodes that are down, or add a node in another rack"
             }
         })
     }
