@@ -18,6 +18,7 @@ use crate::config::{ConfigLayers, ConfigMap, TOPIC, parse_long};
 use crate::health::{FindingKind, NodeFinding};
 use crate::ids::{BrokerId, TopicId};
 use crate::planted;
+use crate::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt;
@@ -115,15 +116,18 @@ impl MetadataImage {
         let mut upheld = Vec::new();
         for setting in AGREED_SETTINGS.iter().filter(|setting| !cluster_defaults.contains_key(setting.name)) {
             let Some(value) = self.agreed.get(setting.name) else { continue };
-            let announced = Vec::from_iter(
-                self.brokers().filter_map(|(id, broker)| Some((id, broker.announced_value(setting)?))),
-            );
-            for (broker, _) in &announced {
-                let others =
-                    announced.iter().filter(|(id, _)| id != broker).map(|(_, value)| (*value).to_owned());
-                let fallback = others.reduce(|safest, value| setting.safer_value(&safest, &value));
-                upheld.extend(fallback.filter(|fallback| fallback != value).map(|fallback| UpheldSetting {
-                    broker: *broker,
+            let mut announcers: SortedMap<&str, Vec<BrokerId>> = SortedMap::new();
+            for (id, announced) in
+                self.brokers().filter_map(|(id, it)| Some((id, it.announced_value(setting)?)))
+            {
+                announcers.entry(announced).or_default().push(id);
+            }
+            // The loss of a broker changes nothing if another one has announced the same value.
+            for brokers in announcers.values() {
+                let &[broker] = &brokers[..] else { continue };
+                let fallback = self.safest_value(setting, Some(broker)).filter(|fallback| fallback != value);
+                upheld.extend(fallback.map(|fallback| UpheldSetting {
+                    broker,
                     name: setting.name.to_owned(),
                     value: value.clone(),
                     fallback,
@@ -136,16 +140,17 @@ impl MetadataImage {
     /// Returns, for each setting that must have one value across the cluster, the safest value that any
     /// registered broker has announced. Omits settings that no broker has announced.
     pub(super) fn safest_announced(&self) -> ConfigMap {
-        let safest = |setting: &AgreedSetting| {
-            let mut values =
-                self.brokers().filter_map(|(_, broker)| broker.announced_value(setting)).peekable();
-            let first = (*values.peek()?).to_owned();
-            Some((
-                setting.name.to_owned(),
-                values.fold(first, |safest, value| setting.safer_value(&safest, value)),
-            ))
-        };
-        AGREED_SETTINGS.iter().filter_map(safest).collect()
+        let entry =
+            |setting: &AgreedSetting| Some((setting.name.to_owned(), self.safest_value(setting, None)?));
+        AGREED_SETTINGS.iter().filter_map(entry).collect()
+    }
+
+    /// Returns the safest value of `setting` that a broker other than `ignored` has announced.
+    fn safest_value(&self, setting: &AgreedSetting, ignored: Option<BrokerId>) -> Option<String> {
+        let brokers = self.brokers().filter(|(id, _)| Some(*id) != ignored);
+        let mut values = brokers.filter_map(|(_, broker)| broker.announced_value(setting)).peekable();
+        let first = (*values.peek()?).to_owned();
+        Some(values.fold(first, |safest, value| setting.safer_value(&safest, value)))
     }
 
     /// Whether any cluster-wide value derived from the brokers' static settings, such as `min.insync.replicas`,
