@@ -72,13 +72,22 @@ impl HealthReport {
         let nodes = NodeReports::collect(client, probe::describe_cluster(client).await, None).await;
         Self { assessment: Err(AssessmentError::NoController), nodes }
     }
+
+    /// Like [`loss_warnings`], without further queries.
+    pub fn loss_warnings(&self, node: i32) -> Vec<String> {
+        describe_loss(self.assessment.as_ref(), node)
+    }
 }
 
 /// Returns the warnings to print before `node` is taken out of service: the present outages, and what the loss
 /// of the node would add to them. If the risks are unknown, the only warning gives the reason.
 pub async fn loss_warnings(client: &Client, node: i32) -> Vec<String> {
     let assessment = async { assess(client, describe_quorum(client).await?.health).await };
-    match assessment.await {
+    describe_loss(assessment.await.as_ref(), node)
+}
+
+fn describe_loss(assessment: Result<&Assessment, &AssessmentError>, node: i32) -> Vec<String> {
+    match assessment {
         Ok(assessment) => {
             let risks = assessment.risks_without(BrokerId(node));
             risks.map(|risk| format!("{}\n  {}", risk.problem(), risk.remedy())).collect()

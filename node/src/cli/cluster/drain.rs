@@ -46,8 +46,8 @@ pub(in crate::cli) struct DrainArgs {
     /// Give up if the broker still leads partitions after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 60)]
     wait: u64,
-    /// Refuse to drain if stopping the broker would make anything unavailable, if that is unknown, if a node reports a
-    /// problem, or if another broker is drained. Without this flag, the command only warns of unavailability
+    /// Refuse to drain if stopping the broker would make anything unavailable, if a node reports a problem, if either is
+    /// unknown, or if another broker is drained. Without this flag, the command only warns of unavailability
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -126,25 +126,21 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
     let mode = args.dry_run.mode();
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
-        if args.strict {
+        let warnings = if args.strict {
             quorum::await_liveness(&client).await;
-        }
-        let warnings = warn_about_loss(&client, node).await;
-        if args.strict {
-            safe_stop::check_health(&client, node, &warnings).await?;
+            safe_stop::check_health(&client, node).await?;
             safe_stop::check_no_other_drained(&client, node).await?;
-        }
+            Vec::new()
+        } else {
+            warn_about_loss(&client, node).await
+        };
         if mode.is_dry_run() {
             return Ok(Drained { node, drained: true, leads: preview_drain(&client, node).await?, warnings });
         }
-        let was_drained = !state::drained(&client, &[node]).await.is_empty();
-        set_drained(&client, node, true).await?;
-        // Of two concurrent commands, at least one now sees the other's mark.
-        if args.strict
-            && let Err(error) = safe_stop::check_no_other_drained(&client, node).await
-        {
-            set_drained(&client, node, was_drained).await?;
-            return Err(error);
+        if args.strict {
+            drain_and_check(&client, node, safe_stop::check_no_other_drained(&client, node)).await?;
+        } else {
+            set_drained(&client, node, true).await?;
         }
         hand_over(&client, node, Duration::from_secs(args.wait)).await;
         Ok(Drained { node, drained: true, leads: leads(&client, node).await?, warnings })
@@ -274,21 +270,20 @@ async fn plan_evacuation(
     Ok(moves)
 }
 
-/// Marks `node` as drained, and then repeats [`plan_evacuation`]. Of two concurrent decommissions, at least one then sees
-/// the other's mark, so they cannot each count on the other's node. Removes its own mark if the plan fails.
-async fn drain_and_plan_again(
+/// Marks `node` as drained, and then runs `check`. Of two concurrent commands, at least one then sees the other's mark, so
+/// they cannot each count on the other's node. Removes its own mark if the check fails.
+async fn drain_and_check<T>(
     client: &Client,
     node: i32,
-    placement: &mut Placement,
-    assigned: &SortedSet<PartitionName>,
-) -> Result<Vec<Move>, CliError> {
+    check: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
     let was_drained = !state::drained(client, &[node]).await.is_empty();
     set_drained(client, node, true).await?;
-    let planned = plan_evacuation(client, node, placement, assigned).await;
-    if planned.is_err() && !was_drained {
+    let checked = check.await;
+    if checked.is_err() && !was_drained {
         set_drained(client, node, false).await?;
     }
-    planned
+    checked
 }
 
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
@@ -337,7 +332,8 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
         warn_about_leaderless(&placement, &assigned);
         return Ok(done);
     }
-    let moves = drain_and_plan_again(client, node, &mut placement, &assigned).await?;
+    let moves =
+        drain_and_check(client, node, plan_evacuation(client, node, &mut placement, &assigned)).await?;
     let done = Decommissioned { partitions: moves.len(), ..done };
     let incomplete = |error| {
         after_applying(error, [format!("node {node} is drained, until `highwater cluster undrain {node}`")])

@@ -7,21 +7,20 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::health::HealthReport;
 
-/// Fails if there are `loss_warnings` for `node`, or if any node has a finding. A finding can mean that a replica or a vote
-/// is worth less than the metadata show, or that the node cannot start again.
-pub(super) async fn check_health(
-    client: &Client,
-    node: i32,
-    loss_warnings: &[String],
-) -> Result<(), CliError> {
-    let findings = HealthReport::collect(client).await.summary(|_| true).findings;
-    for finding in &findings {
-        note(format!("node {}: {}\n  {}", finding.node, finding.problem, finding.remedy));
+/// Fails if the loss of `node` is a risk, if any node has a finding, or if either is unknown. A finding can mean that a
+/// replica or a vote is worth less than the metadata show, or that the node cannot start again.
+pub(super) async fn check_health(client: &Client, node: i32) -> Result<(), CliError> {
+    let report = HealthReport::collect(client).await;
+    let mut problems = report.loss_warnings(node);
+    let summary = report.summary(|_| true);
+    problems.extend(
+        summary.findings.iter().map(|it| format!("node {}: {}\n  {}", it.node, it.problem, it.remedy)),
+    );
+    if problems.is_empty() {
+        problems = summary.unknown;
     }
-    if loss_warnings.is_empty() && findings.is_empty() {
-        return Ok(());
-    }
-    Err(refusal(node, "remove the problems above"))
+    problems.iter().for_each(note);
+    if problems.is_empty() { Ok(()) } else { Err(refusal(node, "remove the problems above")) }
 }
 
 /// Fails if a broker other than `node` is drained. The risks assume that it keeps running, but it may stop at any moment.
