@@ -62,11 +62,13 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
         MirrorControlRequest::AttachTopics { scope: scope.clone(), groups, execute: args.execute }
     };
     let (offsets, points, mirrors) = args.connect.run(|client| async move {
+        // Query the mirrors first, so that a failure leaves the offsets unchanged.
+        let mirrors = controller::all(&client).await?;
         let reply = controller::send_scoped(&client, "attach", scope, command).await?;
         let MirrorControlReply::Attached(offsets) = reply else { return Err(controller::unexpected()) };
         let mut topics = Vec::from_iter(offsets.iter().map(|offset| offset.topic.clone()));
         topics.dedup();
-        Ok((offsets, controller::promotion_points(&client, topics).await, controller::all(&client).await?))
+        Ok((offsets, controller::promotion_points(&client, topics).await, mirrors))
     })?;
     let attached = Attached {
         mirror: &args.name,
