@@ -289,6 +289,26 @@ pub fn escalate_for_standby(findings: &mut [MirrorFinding], copies: &SortedSet<S
     true
 }
 
+/// Removes the demand for a decision from the findings that affect no copy. `topics` has each topic's name, and
+/// whether it is writable.
+pub fn drop_past_decisions<'a>(
+    findings: &mut [MirrorFinding],
+    topics: impl Iterator<Item = (&'a String, bool)>,
+) {
+    let (writable, copies): (Vec<_>, Vec<_>) = topics.partition(|(_, is_writable)| *is_writable);
+    let writable = SortedSet::from_iter(writable.into_iter().map(|(name, _)| name.clone()));
+    for finding in findings {
+        let is_past = if finding.topics.is_empty() {
+            copies.is_empty() && !writable.is_empty()
+        } else {
+            finding.topics.iter().all(|topic| writable.contains(topic))
+        };
+        if is_past {
+            *finding = finding.clone().after_promotion();
+        }
+    }
+}
+
 /// Merges the findings (reported differences between source and target) that have the same verdict and text,
 /// uniting their topics, and sorts them by decreasing severity. Findings beyond [`FINDINGS_MAX`] are replaced by
 /// one summary per verdict and decision, which affects the same topics.

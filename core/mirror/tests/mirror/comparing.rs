@@ -13,7 +13,10 @@ use highwater_core::metadata::{
 use highwater_core::security::{Acl, Operation, PatternType, Permission, SecurityRecord};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
-use highwater_mirror::finding::{FINDINGS_MAX, FindingVerdict, MirrorFinding, merge_findings};
+use highwater_mirror::decision::Decision;
+use highwater_mirror::finding::{
+    FINDINGS_MAX, FindingVerdict, MirrorFinding, drop_past_decisions, merge_findings,
+};
 use highwater_mirror::plan;
 use highwater_mirror::settings::TargetTopic;
 use highwater_protocol::messages::{
@@ -369,4 +372,15 @@ fn a_share_group_with_a_mirrored_dead_letter_topic_is_reported() {
     let group_settings = Some([(key, TOPIC.to_owned())].into_iter().collect());
     let findings = fixture.follow(&SourceCatalog { group_settings, ..fixture.source.catalog() });
     assert!(findings.concat().contains("Move the share group workers with the producers"), "{findings:?}");
+}
+
+#[test]
+fn only_copies_need_a_decision() {
+    let names = ["promoted", "copied"].map(str::to_owned);
+    let gap = |name: &String| {
+        MirrorFinding::for_topic(FindingVerdict::Note, name, "a gap.").needing(Decision::Gaps)
+    };
+    let mut findings = names.each_ref().map(gap);
+    drop_past_decisions(&mut findings, names.iter().zip([true, false]));
+    assert_eq!(findings.map(|it| it.decision()), [None, Some(Decision::Gaps)]);
 }

@@ -4,7 +4,7 @@ mod state;
 
 pub use highwater_mirror::decision::Decision;
 pub use highwater_mirror::finding::FindingVerdict;
-use highwater_mirror::finding::escalate_for_standby;
+use highwater_mirror::finding::{drop_past_decisions, escalate_for_standby};
 pub use state::State;
 
 use crate::client::Client;
@@ -194,15 +194,15 @@ impl Lag {
 }
 
 impl MirrorView {
-    /// Like [`Self::of`], but a standby's open decisions count as differences, as they do for `mirror verify`. A
-    /// mirror without copies has nothing left to decide.
+    /// Like [`Self::of`], but a standby's open decisions count as differences, as they do for `mirror verify`.
+    /// Writable topics have nothing left to decide.
     pub fn for_monitoring(status: &MirrorStatus) -> Self {
         let mut view = Self::of(status);
-        let copies = status.copies();
-        escalate_for_standby(&mut view.findings, &copies);
-        if copies.is_empty() {
-            view.findings = view.findings.into_iter().map(MirrorFinding::without_decision).collect();
-        }
+        escalate_for_standby(&mut view.findings, &status.copies());
+        drop_past_decisions(
+            &mut view.findings,
+            status.topics.iter().map(|it| (&it.name, it.phase.is_writable())),
+        );
         view
     }
 

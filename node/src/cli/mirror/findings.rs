@@ -1,6 +1,5 @@
 //! Formats the findings of the controller's comparison.
 
-use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::MirrorStatus;
@@ -31,26 +30,6 @@ pub(super) struct FindingsReport {
 pub(super) fn within(findings: &[MirrorFinding], topics: &[String]) -> Vec<MirrorFinding> {
     let is_selected = |topic: &str| topics.is_empty() || topics.iter().any(|it| it == topic);
     findings.iter().filter_map(|finding| finding.restricted_to(is_selected)).collect()
-}
-
-/// Removes the demand for a decision from the findings that affect no copy. `topics` has each topic's name, and
-/// whether it is writable.
-pub(super) fn drop_past_decisions<'a>(
-    findings: &mut [MirrorFinding],
-    topics: impl Iterator<Item = (&'a String, bool)>,
-) {
-    let (writable, copies): (Vec<_>, Vec<_>) = topics.partition(|(_, is_writable)| *is_writable);
-    let writable = SortedSet::from_iter(writable.into_iter().map(|(name, _)| name.clone()));
-    for finding in findings {
-        let is_past = if finding.topics.is_empty() {
-            copies.is_empty() && !writable.is_empty()
-        } else {
-            finding.topics.iter().all(|topic| writable.contains(topic))
-        };
-        if is_past {
-            *finding = finding.clone().after_promotion();
-        }
-    }
 }
 
 /// Explains why a mirror without topics has nothing to copy, if earlier mirrors have moved the selected ones.
@@ -128,21 +107,4 @@ pub(super) fn section(title: &str, sentences: &[String]) -> String {
         text += &format!("  and {} more, which --json shows\n", more.len());
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use highwater_mirror::decision::Decision;
-
-    #[test]
-    fn only_copies_need_a_decision() {
-        let names = ["promoted", "copied"].map(str::to_owned);
-        let gap = |name: &String| {
-            MirrorFinding::for_topic(FindingVerdict::Note, name, "a gap.").needing(Decision::Gaps)
-        };
-        let mut findings = names.each_ref().map(gap);
-        drop_past_decisions(&mut findings, names.iter().zip([true, false]));
-        assert_eq!(findings.map(|it| it.decision()), [None, Some(Decision::Gaps)]);
-    }
 }

@@ -1,6 +1,6 @@
 //! `highwater mirror status`
 
-use super::findings::{FindingsReport, drop_past_decisions};
+use super::findings::FindingsReport;
 use super::values::{moment, span};
 use super::{controller, lines, or_unknown, wait};
 use clap::Args;
@@ -8,7 +8,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, count};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, drop_past_decisions};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::plan::format_name_list;
 use highwater_operations::CliError;

@@ -22,7 +22,9 @@ use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, escalate_for_standby, merge_findings};
+use highwater_mirror::finding::{
+    FindingVerdict, MirrorFinding, drop_past_decisions, escalate_for_standby, merge_findings,
+};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror::plan::format_name_list;
@@ -179,7 +181,7 @@ async fn settled_comparison(
         if is_settled || started.elapsed() >= SETTLE_TIMEOUT {
             findings.extend(unseen);
             let topics = status.topics.iter().map(|it| (&it.name, it.phase.is_writable()));
-            findings::drop_past_decisions(&mut findings, topics);
+            drop_past_decisions(&mut findings, topics);
             return Ok((status, catalog, findings));
         }
         if let Some(pending) = findings
