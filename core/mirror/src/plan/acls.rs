@@ -314,9 +314,7 @@ impl SyncDraft<'_> {
             if !is_removed || !can_narrow(acl, topics) || topics.unrelated_use(self.image(), acl).is_some() {
                 continue;
             }
-            if consumers.is_grant_needed(acl, source_acls) {
-                retained.push(Acl { operation: Operation::Read, ..acl.clone() });
-            }
+            retained.extend(consumers.needed_parts(acl, source_acls));
             if !is_write_grant(acl) {
                 continue;
             }

@@ -3,6 +3,7 @@
 //! Consumers migrate before the first promotion, while ACLs still follow the source. Operators then revoke
 //! their access at the source so that they cannot return, and the mirror must not copy that change.
 
+use super::acls::narrow_to_topic;
 use super::follow::{RECORDS_MAX, SyncDraft};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SavedOffsetsState};
@@ -144,12 +145,22 @@ impl MigratedConsumers {
         self.attributed.iter().any(|need| applies_to(grant, need))
     }
 
-    /// Whether `grant` gives a consumer that has migrated to the target read access that none of the ACLs in
-    /// `others` provides.
-    pub(super) fn is_grant_needed(&self, grant: &Acl, others: &SortedSet<Acl>) -> bool {
-        let mut needs = self.needs.iter().filter(|need| applies_to(grant, need));
-        is_read_grant(grant)
-            && needs.any(|need| !others.iter().any(|other| is_read_grant(other) && applies_to(other, need)))
+    /// Returns the parts of `grant` that give migrated consumers read access which none of the ACLs in `others` provides.
+    ///
+    /// If the need is only a guess, a grant on topics shrinks to the consumed ones, so that it opens no later topic. A
+    /// grant on groups keeps its pattern, because an exact name would attribute the group to its principal.
+    pub(super) fn needed_parts(&self, grant: &Acl, others: &SortedSet<Acl>) -> SortedSet<Acl> {
+        if !is_read_grant(grant) {
+            return SortedSet::new();
+        }
+        let is_provided = |need| others.iter().any(|other| is_read_grant(other) && applies_to(other, need));
+        let needs = self.needs.iter().filter(|need| applies_to(grant, need) && !is_provided(need));
+        let read = Acl { operation: Operation::Read, ..grant.clone() };
+        let is_certain = self.is_grant_attributed(grant) && self.is_grant_confirmed(grant);
+        let keeps_pattern = is_certain || grant.resource_type != ResourceType::Topic;
+        needs
+            .map(|(_, _, name)| if keeps_pattern { read.clone() } else { narrow_to_topic(&read, name) })
+            .collect()
     }
 
     /// Whether the deny ACL would prevent a consumer that has migrated to the target from reading its group or

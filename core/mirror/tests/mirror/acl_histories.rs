@@ -481,3 +481,32 @@ fn a_failover_recommends_no_command_that_needs_the_source() {
     let advice = MirrorFinding::new(FindingVerdict::Note, advice).after_failover().to_string();
     assert!(advice.starts_with("After a trial, `highwater group reset-offsets "), "{advice}");
 }
+
+#[test]
+fn a_revoked_user_who_may_run_a_moved_group_keeps_only_that_groups_topics() {
+    let grant = |user: &str, resource_type, name| Acl {
+        permission: Allow,
+        principal: format!("User:{user}"),
+        resource_type,
+        operation: Read,
+        ..fence_acl(name)
+    };
+    let mut migration = Migration::new(0);
+    for resource_type in [Topic, Group] {
+        migration.source.set(&grant("ada", resource_type, "*"), true);
+        migration.source.set(&grant("bob", resource_type, "*"), true);
+    }
+    migration.follow(MIRROR_NAME);
+    let consumer = CopiedRule::Consumer("readers".to_owned(), migration.image.topic("a1").unwrap().id);
+    let record = Record::Mirror(MirrorRecord::Rule(MIRROR_NAME.to_owned(), consumer, true));
+    migration.image = migration.image.replayed(&[record]);
+
+    for resource_type in [Topic, Group] {
+        migration.source.set(&grant("bob", resource_type, "*"), false);
+    }
+    let findings = migration.follow(MIRROR_NAME);
+    let kept =
+        Vec::from_iter(migration.image.security().acls.iter().filter(|acl| acl.principal == "User:bob"));
+    assert_eq!(kept, [&grant("bob", Topic, "a1"), &grant("bob", Group, "*")]);
+    assert!(findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs), "{findings:?}");
+}
