@@ -164,6 +164,13 @@ pub enum MirrorControlRequest {
     AttachTopics { scope: MirrorScope, groups: Vec<String>, execute: bool },
     /// Queries the clients that are fetching the named topics. The reply is [`MirrorControlReply::Readers`].
     Readers(Vec<String>),
+    /// Discards the record of which schema registry belongs to a source, whether or not the source has a mirror.
+    ForgetRegistry {
+        /// The source's cluster id.
+        cluster_id: String,
+        /// Whether to discard the record. If `false`, the request is a dry run.
+        execute: bool,
+    },
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.

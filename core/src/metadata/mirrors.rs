@@ -219,6 +219,9 @@ pub enum CopiedRule {
     /// The name of a deleted copy, and the name and value of one of its settings that may not have come from the source.
     /// The entry ends when a later copy becomes writable. Occurs only in a [`SourceHistory`].
     SavedSetting(String, String, String),
+    /// A schema registry that a mirror has copied, identified by the Kafka cluster that stores its schemas. Occurs only
+    /// in a [`SourceHistory`].
+    Registry(String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

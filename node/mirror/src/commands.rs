@@ -6,6 +6,7 @@ use crate::jobs::JobPriority;
 use crate::syncing::{self, SyncRoundKind};
 use crate::{MirrorRun, MirrorService, not_controller_error, schemas};
 use bytes::Bytes;
+use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::deletion::{DeletionImpact, SourceLogs, lost_retention};
@@ -112,11 +113,10 @@ impl MirrorService {
                 Ok(MirrorControlReply::Done(self.schema_conflicts(&*self.current_run(&name)?)))
             }
             MirrorControlRequest::Forget { cluster_id, execute } => {
-                let notes = self.commit(|image| {
-                    let (records, notes) = plan::forget(image, &cluster_id)?;
-                    Ok((if execute { records } else { Vec::new() }, notes))
-                });
-                notes.await.map(MirrorControlReply::Done)
+                self.forget(|image| plan::forget(image, &cluster_id), execute).await
+            }
+            MirrorControlRequest::ForgetRegistry { cluster_id, execute } => {
+                self.forget(|image| plan::forget_registry(image, &cluster_id), execute).await
             }
             MirrorControlRequest::ForgetGroup { cluster_id, group, execute } => {
                 jobs.join(bytes, JobPriority::Normal, this.forget_group(cluster_id, group, execute)).await
@@ -315,6 +315,19 @@ impl MirrorService {
             tracing::info!(mirror = scope.mirror, "resumed: {note}");
         }
         Ok(MirrorControlReply::Done(notes))
+    }
+
+    /// Commits the records with which `plan` discards history, unless this is a dry run.
+    async fn forget(
+        &self,
+        plan: impl FnOnce(&MetadataImage) -> plan::MirrorPlanResult,
+        execute: bool,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        let notes = self.commit(|image| {
+            let (records, notes) = plan(image)?;
+            Ok((if execute { records } else { Vec::new() }, notes))
+        });
+        notes.await.map(MirrorControlReply::Done)
     }
 }
 

@@ -36,6 +36,15 @@ impl Purpose {
     }
 }
 
+/// What the controller has read about a requested definition.
+struct PreparedDefinition {
+    catalog: SourceCatalog,
+    /// The Kafka cluster that the source's schema registry reports.
+    registry_id: Option<String>,
+    /// The result of `narrowing_notes`.
+    notes: Vec<String>,
+}
+
 impl MirrorService {
     /// Creates a mirror, or updates an existing one, after checking that its source is readable. Creates the
     /// mirror's topics before it returns. If `options` is `None`, the mirror retains its current options.
@@ -48,21 +57,23 @@ impl MirrorService {
     ) -> Result<MirrorControlReply, MirrorRejection> {
         let (image, name) = (self.host.image(), &name);
         let options = options.unwrap_or_else(|| (*image.mirrors().options(name)).clone());
-        let (catalog, mut notes) = self.prepare_definition(&image, name, &mut mirror, &options).await?;
+        let PreparedDefinition { catalog, registry_id, mut notes } =
+            self.prepare_definition(&image, name, &mut mirror, &options).await?;
         let conflicts =
             self.find_run(name).map(|run| run.schemas.conflict_descriptions()).unwrap_or_default();
         let planned = self.commit(|image| {
-            let (mut records, notes) = plan::create(image, name, &mirror)?;
+            let (mut records, mut notes) = plan::create(image, name, &mirror)?;
+            let (registry, registry_notes) =
+                plan::record_registry(image, name, &mirror, registry_id.as_deref())?;
+            records.extend(registry);
             records.extend(plan::record_schema_conflicts(image, &mirror, &conflicts));
             let changes =
                 [plan::set_options(image, self.plan_context(), name, &options)?, purpose.plan(image, name)?];
-            if changes.iter().all(Option::is_none) {
-                return Ok((records, notes));
+            if changes.iter().any(Option::is_some) && image.mirrors().get(name).is_some() {
+                notes = vec![format!("The mirror {name} has the new options now.")];
             }
             records.extend(changes.into_iter().flatten());
-            let changed =
-                image.mirrors().get(name).map(|_| format!("The mirror {name} has the new options now."));
-            Ok((records, Vec::from_iter(changed)))
+            Ok((records, [notes, registry_notes].concat()))
         });
         notes.splice(0..0, planned.await?);
         if catalog.topics.is_empty() {
@@ -88,14 +99,14 @@ impl MirrorService {
         Ok(MirrorControlReply::Done(notes))
     }
 
-    /// Validates and completes a requested definition. Returns the source's catalog and the `narrowing_notes`.
+    /// Validates and completes a requested definition.
     async fn prepare_definition(
         &self,
         image: &MetadataImage,
         name: &str,
         mirror: &mut Mirror,
         options: &MirrorOptions,
-    ) -> Result<(SourceCatalog, Vec<String>), MirrorRejection> {
+    ) -> Result<PreparedDefinition, MirrorRejection> {
         mirror.cluster_id.clear();
         mirror.is_paused = false;
         let existing = image.mirrors().get(name);
@@ -107,7 +118,7 @@ impl MirrorService {
         plan::check_definition(image, name, mirror)?;
         plan::set_options(image, self.plan_context(), name, options)?;
         let selection = MirrorSelection::compile(mirror, options)?;
-        let catalog =
+        let (catalog, registry_id) =
             self.read_new_source(image, name, mirror, &selection).await.map_err(|mut rejection| {
                 if has_dropped_settings {
                     rejection.message += SETTINGS_DROPPED;
@@ -125,7 +136,7 @@ impl MirrorService {
                  `highwater schema import --from {url} --merge` copies them."
             )));
         }
-        Ok((catalog, self.narrowing_notes(image, name, &selection)))
+        Ok(PreparedDefinition { catalog, registry_id, notes: self.narrowing_notes(image, name, &selection) })
     }
 
     /// Makes the checks of `create`, and describes what it would change.
@@ -137,11 +148,14 @@ impl MirrorService {
         purpose: Purpose,
     ) -> Result<Vec<String>, MirrorRejection> {
         let before = self.host.image();
-        let (catalog, narrowing) = self.prepare_definition(&before, name, &mut mirror, options).await?;
+        let PreparedDefinition { catalog, registry_id, notes: narrowing } =
+            self.prepare_definition(&before, name, &mut mirror, options).await?;
+        let (_, registry_notes) = plan::record_registry(&before, name, &mirror, registry_id.as_deref())?;
         let (after, findings) = self.simulate(name, &mirror, options, purpose, &catalog).await?;
         let verb = if before.mirrors().get(name).is_some() { "update" } else { "create" };
         let scope = MirrorScope { mirror: name.to_owned(), topics: Vec::new() };
-        let mut notes = [vec![crate::dry_run::headline(&after, &scope, verb)?], narrowing].concat();
+        let mut notes =
+            [vec![crate::dry_run::headline(&after, &scope, verb)?], narrowing, registry_notes].concat();
         let added = acls_only_in(&after, &before);
         let removed = acls_only_in(&before, &after);
         notes.extend(
@@ -153,6 +167,7 @@ impl MirrorService {
     }
 
     /// Reads the source cluster's catalog (its topics, settings, ACLs and quotas) for a new or changed mirror.
+    /// Also returns the Kafka cluster that its schema registry reports.
     /// Rejects a source that is unreadable, is this cluster itself, denies permissions that the mirror needs,
     /// or has an unusable schema registry.
     async fn read_new_source(
@@ -161,7 +176,7 @@ impl MirrorService {
         name: &str,
         mirror: &Mirror,
         selection: &MirrorSelection,
-    ) -> Result<SourceCatalog, MirrorRejection> {
+    ) -> Result<(SourceCatalog, Option<String>), MirrorRejection> {
         let node = self.host.id();
         let unreadable_error = |error: SourceError| {
             MirrorRejection::invalid(format!("Node {node} cannot read the source: {error}"))
@@ -184,10 +199,10 @@ impl MirrorService {
             ));
         }
         let checked = self.check_registry(mirror).await;
-        checked.map_err(|error| {
+        let registry_id = checked.map_err(|error| {
             MirrorRejection::invalid(format!("Node {node} cannot read the source's schema registry: {error}"))
         })?;
-        Ok(catalog)
+        Ok((catalog, registry_id))
     }
 
     /// Whether the source is this cluster itself. Compares broker addresses as well as the cluster id, because

@@ -98,6 +98,9 @@ pub trait SchemaCopier: Send {
     /// Whether the source registry is known to be this cluster's own registry.
     fn is_local(&self) -> RegistryFuture<'_, bool>;
 
+    /// Returns the id of the Kafka cluster that stores the source registry's schemas, if the registry reports it.
+    fn cluster_id(&self) -> RegistryFuture<'_, Option<String>>;
+
     /// Reads the entire source registry, and updates the target registry to match, as far as `topics` allows.
     /// Keeps the target's compatibility levels that differ from `levels`.
     fn copy(
@@ -282,9 +285,9 @@ pub(crate) fn request_copy_after(run: &MirrorRun, time: Instant) -> Option<Strin
 
 impl MirrorService {
     /// Checks that the source registry of a new mirror responds and is not this cluster's own registry.
-    /// Succeeds if the mirror names no registry.
-    pub(crate) async fn check_registry(&self, mirror: &Mirror) -> Result<(), String> {
-        let Some(url) = &mirror.schemas_url else { return Ok(()) };
+    /// Succeeds if the mirror names no registry. Returns the registry's [`SchemaCopier::cluster_id`].
+    pub(crate) async fn check_registry(&self, mirror: &Mirror) -> Result<Option<String>, String> {
+        let Some(url) = &mirror.schemas_url else { return Ok(None) };
         if url.contains('@') {
             let error = "its address is shown by `status`, so the credentials belong in basic.auth.user.info";
             return Err(error.to_owned());
@@ -299,7 +302,7 @@ impl MirrorService {
                 "{url} is this cluster's own registry. Give --schemas that of the source, or none."
             ));
         }
-        Ok(())
+        Ok(timeout(call_timeout, copier.cluster_id()).await.unwrap_or_default())
     }
 
     fn open_registry(&self, url: &str, mirror: &Mirror) -> Result<Box<dyn SchemaCopier>, String> {

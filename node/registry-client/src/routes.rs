@@ -15,6 +15,8 @@ use std::future::Future;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// Page size for listing subjects. Confluent's registry silently truncates longer lists.
 const PAGE_SUBJECTS: usize = 10_000;
+/// The longest cluster id that is accepted from a registry, because a mirror stores it in the metadata.
+const CLUSTER_ID_BYTES_MAX: usize = 255;
 
 /// The settings of a subject, a context or a registry, as `GET /config` names them.
 pub type Config = serde_json::Map<String, Value>;
@@ -111,6 +113,13 @@ pub(crate) fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>,
 
 /// Reading subjects and schemas.
 impl Registry {
+    /// Returns the id of the Kafka cluster that stores the schemas, or `None` if the response names none.
+    pub(crate) async fn cluster_id(&self) -> Result<Option<String>, RegistryError> {
+        let metadata: Value = self.get("/v1/metadata/id".to_owned()).await?;
+        let id = metadata.pointer("/scope/clusters/kafka-cluster").and_then(Value::as_str);
+        Ok(id.filter(|id| (1..=CLUSTER_ID_BYTES_MAX).contains(&id.len())).map(str::to_owned))
+    }
+
     /// The prefixes of all contexts but the default one, such as `:.test:`.
     pub async fn contexts(&self) -> Result<Vec<String>, RegistryError> {
         let names: Option<Vec<String>> = optional(self.get("/contexts".to_owned()).await)?;

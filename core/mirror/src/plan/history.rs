@@ -111,6 +111,9 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             CopiedRule::SavedSetting(topic, ..) => {
                 report("Topics that lose their saved settings", topic.clone());
             }
+            CopiedRule::Registry(id) => {
+                report("Clusters whose schema registry a mirror may then replace with another", id.clone());
+            }
             CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
             CopiedRule::MigratedWithoutAcls(name) => {
                 report(
@@ -149,7 +152,7 @@ fn without_deleted_promotions(image: &MetadataImage, cluster_id: &str) -> Metada
     image.replayed(&Vec::from_iter(removals))
 }
 
-fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
+pub(super) fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
     let known = Vec::from_iter(image.mirrors().history().cluster_ids());
     let mirror = image.mirrors().iter().find(|(_, mirror)| mirror.cluster_id == cluster_id);
     let reason = if let Some((name, _)) = mirror {

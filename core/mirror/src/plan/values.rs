@@ -166,6 +166,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::RevokedGrant(_)
                 | CopiedRule::CompatibilityLevel(..)
                 | CopiedRule::SavedSetting(..)
+                | CopiedRule::Registry(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

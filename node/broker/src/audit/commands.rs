@@ -37,6 +37,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | AttachTopics { execute: false, .. }
         | Forget { execute: false, .. }
         | ForgetGroup { execute: false, .. }
+        | ForgetRegistry { execute: false, .. }
         | AssessDeletion { .. }
         | DryRun(_)
         | PromotionPoints(_)
@@ -66,6 +67,9 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
         ForgetGroup { cluster_id, group, .. } => {
             json!({ "forget": { "cluster_id": cluster_id, "group": group } })
+        }
+        ForgetRegistry { cluster_id, .. } => {
+            json!({ "forget": { "cluster_id": cluster_id, "registry": true } })
         }
         Forget { cluster_id, .. } => json!({ "forget": { "cluster_id": cluster_id } }),
     })

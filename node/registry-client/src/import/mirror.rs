@@ -343,6 +343,11 @@ impl SchemaCopier for Copier {
         Box::pin(async move { self.is_source_local().await.unwrap_or(false) })
     }
 
+    fn cluster_id(&self) -> RegistryFuture<'_, Option<String>> {
+        // Registries that lack the route reply with various errors.
+        Box::pin(async move { self.source.cluster_id().await.unwrap_or_default() })
+    }
+
     fn copy(
         &mut self,
         topics: TargetTopics,

@@ -20,7 +20,7 @@ use serde::Serialize;
 This cluster keeps a history of what its mirrors have copied from each source. When you delete a copied topic, the \
 cluster also saves the groups' offsets in that history. It restores those offsets if a mirror copies the topic again.
 
-Without --group, the command clears the source's history, including all saved offsets. A later mirror may then copy \
+Without --group or --registry, the command clears the source's history, including all saved offsets. A later mirror may then copy \
 ACLs that you had deleted or excluded. Most copied ACLs do stay in the history, so that a later mirror can revoke \
 them.")]
 pub(in crate::cli) struct ForgetArgs {
@@ -31,6 +31,10 @@ pub(in crate::cli) struct ForgetArgs {
     /// this even while mirrors of that source exist
     #[arg(long)]
     group: Option<String>,
+    /// Clear only the record of which schema registry belongs to the source, so that `mirror create --schemas` accepts
+    /// another one. You can do this even while mirrors of that source exist
+    #[arg(long, conflicts_with = "group")]
+    registry: bool,
     /// Clear the history of what was copied from the source. Without this flag, the command only shows what clearing
     /// the history would change
     #[arg(long, conflicts_with = "dry_run")]
@@ -45,6 +49,7 @@ pub(in crate::cli) struct ForgetArgs {
 struct ForgottenSource {
     cluster_id: String,
     group: Option<String>,
+    registry: bool,
     dry_run: bool,
     notes: Vec<String>,
 }
@@ -55,6 +60,9 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
         let cluster_id = args.cluster_id.clone();
         let command = match args.group.clone() {
             Some(group) => MirrorControlRequest::ForgetGroup { cluster_id, group, execute: args.execute },
+            None if args.registry => {
+                MirrorControlRequest::ForgetRegistry { cluster_id, execute: args.execute }
+            }
             None => MirrorControlRequest::Forget { cluster_id, execute: args.execute },
         };
         let notes = controller::notes(controller::send(&client, &command).await?)?;
@@ -62,6 +70,7 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
             &ForgottenSource {
                 cluster_id: args.cluster_id.clone(),
                 group: args.group.clone(),
+                registry: args.registry,
                 dry_run: args.dry_run.is_set() || !args.execute,
                 notes,
             },
@@ -72,7 +81,10 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
 
 fn human(source: &ForgottenSource) -> String {
     let outcome = if source.dry_run { "would be forgotten; --execute does it" } else { "forgotten" };
-    let part =
-        source.group.as_ref().map(|id| format!("saved offsets of group {id} from ")).unwrap_or_default();
+    let part = match &source.group {
+        Some(id) => format!("saved offsets of group {id} from "),
+        None if source.registry => "schema registry of ".to_owned(),
+        None => String::new(),
+    };
     format!("{part}source {} {outcome}\n{}", source.cluster_id, lines(&source.notes))
 }

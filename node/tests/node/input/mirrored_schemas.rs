@@ -556,3 +556,24 @@ fn a_first_mirror_keeps_the_levels_that_the_target_has_set() {
         assert_level(&target, subject, level);
     }
 }
+
+#[test]
+fn another_registry_is_copied_only_after_the_first_is_forgotten() {
+    let [source, staging, target] = [broker(), broker(), broker()];
+    source.run("topic create orders --partitions 1").ok();
+    register(&source, "orders-value", "\"double\"");
+    register(&staging, "orders-value", "\"double\"");
+    register(&staging, "experiment-value", "\"long\"");
+    mirror(&source, &target, "100ms");
+    let create = |name| format!("mirror create {name} --from {} --schemas {}", source.address, url(&staging));
+    let refusals = [create("old"), create("old") + " --dry-run", create("later")].map(|it| target.run(&it));
+    for refusal in &refusals {
+        assert!(refusal.code == Some(1) && refusal.err.contains("Correct --schemas"), "{}", refusal.err);
+    }
+    assert!(ids(&target, "experiment-value").is_empty());
+
+    let remedy = refusals[0].err.split('`').find_map(|it| it.strip_prefix("highwater ")).expect("a command");
+    target.run(remedy).ok();
+    assert!(target.run(&create("old")).ok().contains("is the schema registry of the cluster"));
+    until("the other registry is copied", || !ids(&target, "experiment-value").is_empty());
+}
