@@ -241,6 +241,26 @@ impl<T, V> QuorumCell<T, V> {
         Ok(self.controller.on_committed(committed).map(|replayed| replayed.records).unwrap_or_default())
     }
 
+    /// Passes each batch of the log that the controller has not replayed yet to `visit`. Skips a batch that cannot be
+    /// decoded, because it may never be committed.
+    pub fn visit_unreplayed<L: MetadataLog>(
+        &self,
+        log: &L,
+        mut visit: impl FnMut(&[Record]),
+    ) -> Result<(), L::Error> {
+        let mut next = self.controller.latest().offset();
+        let end = self.quorum.log_end();
+        while next < end {
+            let batches = log.read(next, end)?;
+            let Some(last) = batches.last() else { break };
+            next = last.header.next_offset();
+            for batch in batches.iter().filter(|batch| !batch.header.attributes.is_control()) {
+                visit(&decode_records(batch).unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the quorum's state machine.
     pub const fn quorum(&self) -> &Quorum {
         &self.quorum

@@ -47,8 +47,8 @@ pub struct LogProvenance {
     /// Its membership in an ISR then says nothing about the local logs.
     is_on_other_directory: bool,
     snapshot: MetadataImage,
-    /// The committed metadata that this process found on its disk, which an earlier process has probably acted on.
-    recovered: MetadataImage,
+    /// The topics whose deletion an earlier process has received, and probably executed.
+    deleted_before_start: SortedSet<TopicId>,
     /// The names of the topics that were created since the snapshot.
     new_topics: SortedMap<TopicId, String>,
     /// The latest state of each of those partitions that has changed since the snapshot.
@@ -65,8 +65,8 @@ impl LogProvenance {
             broker,
             directory_id,
             is_on_other_directory: false,
-            recovered: snapshot.clone(),
             snapshot,
+            deleted_before_start: SortedSet::new(),
             new_topics: SortedMap::new(),
             changed: SortedMap::new(),
             uncleanly_elected: SortedSet::new(),
@@ -74,10 +74,14 @@ impl LogProvenance {
         }
     }
 
-    /// Adds the committed records that follow the snapshot on this broker's disk, and that lead to `image`.
-    pub fn observe_recovered(&mut self, records: &[Record], image: MetadataImage) {
-        self.observe(records);
-        self.recovered = image;
+    /// Adds the deletions among `records`, which this process has found in its metadata log. They need not be known as
+    /// committed, because a killed process may have executed more records than it has recorded.
+    pub fn observe_stored(&mut self, records: &[Record]) {
+        for record in records {
+            if let Record::RemoveTopic { id } = record {
+                self.deleted_before_start.insert(*id);
+            }
+        }
     }
 
     /// Adds the assignments of the next committed records.
@@ -123,7 +127,7 @@ impl LogProvenance {
     }
 
     /// Whether a directory with the id of `partition` is an operator's copy, and not the replica's own log. That is so if
-    /// it has another name than its topic, or if an earlier process has already removed the replica. A broker drops a
+    /// it has another name than its topic, or if an earlier process has already deleted the topic. A broker drops a
     /// log's recovery point when it removes the log.
     pub fn is_copy(
         &self,
@@ -134,9 +138,8 @@ impl LogProvenance {
         let id = partition.topic_id;
         let in_snapshot = || self.snapshot.topic_by_id(id).map(|topic| &*topic.name);
         let name = self.new_topics.get(&id).map(String::as_str).or_else(in_snapshot);
-        let was_assigned_at_start =
-            self.recovered.partition(partition).is_some_and(|state| state.replicas.contains(&self.broker));
-        name.is_some_and(|name| name != directory_topic) || (!was_assigned_at_start && !has_recovery_point)
+        let was_removed = self.deleted_before_start.contains(&id) && !has_recovery_point;
+        was_removed || name.is_some_and(|name| name != directory_topic)
     }
 
     fn was_assigned(&self, partition: TopicPartition) -> bool {

@@ -137,7 +137,9 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
     let mut provenance = LogProvenance::new(setup.node_id, data_dir.directory_id(), base.image.clone());
     let mut cell = QuorumCell::new(quorum, base.image);
     let records = cell.recover(&files, known_committed)?;
-    provenance.observe_recovered(&records, MetadataImage::clone(cell.controller().image()));
+    provenance.observe(&records);
+    provenance.observe_stored(&records);
+    cell.visit_unreplayed(&files, |records| provenance.observe_stored(records))?;
     *data_dir.log_provenance() = Some(provenance);
     Ok(ControllerState::new(cell, files, replica))
 }

@@ -1,7 +1,8 @@
 //! The refusals of `highwater cluster strays` and `decommission` that protect stray logs.
 
-use super::harness::Serve;
+use super::harness::{Serve, TEST_TIMEOUT};
 use super::quorum::{run_ok, try_run, wait_for_output};
+use crate::retry::Retry;
 use std::path::Path;
 
 /// Returns a node whose data directory contains one log of another cluster for each of `topics`.
@@ -69,4 +70,22 @@ fn a_deleted_topic_whose_directory_is_put_back_can_be_adopted() {
     let broker = Serve::at(&data).start();
     run_ok(&broker, &["cluster", "strays", "adopt", "orders", "--execute"]);
     assert_eq!(run_ok(&broker, &["consume", "orders"]), "first\n");
+}
+
+#[test]
+fn a_killed_node_deletes_a_new_topic_that_was_deleted_in_its_absence() {
+    let root = tempfile::tempdir().expect("a directory");
+    let one = Serve::at(&root.path().join("1")).start();
+    let controllers = format!("1@{}", one.ready_value("peer").expect("a peer listener"));
+    let flags = ["--node-id", "2", "--initial-controllers", &controllers];
+    let serve = Serve::at(&root.path().join("2")).args(flags).set("process.roles=broker");
+    let two = serve.start();
+    let log = root.path().join("2/orders-0");
+    run_ok(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "2"]);
+    Retry::within(TEST_TIMEOUT).until("node 2 has the log", || log.join("partition.metadata").exists());
+    two.kill();
+    run_ok(&one, &["topic", "delete", "orders"]);
+    let _two = serve.start();
+    Retry::within(TEST_TIMEOUT).until("the log is removed", || !log.exists());
+    assert!(run_ok(&one, &["cluster", "strays"]).contains("no stray logs"));
 }
