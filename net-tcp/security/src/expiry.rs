@@ -17,6 +17,13 @@ pub(crate) fn first_to_expire<'a>(
 ) -> Option<(&'a CertificateDer<'static>, ASN1Time)> {
     let mut path = parse_all(chain);
     let trusted = parse_all(trusted);
+    // Peers take a root from their trust store, and ignore its copy at the end of the chain.
+    if let [_, .., (_, last)] = &path[..]
+        && last.issuer() == last.subject()
+        && trusted.iter().any(|(_, root)| root.subject() == last.subject())
+    {
+        path.pop();
+    }
     for _ in 0..TRUSTED_ISSUERS_MAX {
         let (_, last) = path.last()?;
         let is_root = last.issuer() == last.subject();
@@ -74,6 +81,9 @@ mod tests {
             certificate("root", "root", 2045),
         ];
         assert_eq!(expiry_year(&[certificate("broker", "root", 2040)], &trusted), 2040);
+        let with_old_root = [certificate("broker", "root", 2040), certificate("root", "root", 2020)];
+        assert_eq!(expiry_year(&with_old_root, &trusted), 2040);
+        assert_eq!(expiry_year(&with_old_root, &[]), 2020);
     }
 
     #[test]
