@@ -51,6 +51,10 @@ pub(crate) enum ProbeError {
         "restart no node now: the active controller does not respond, so the state of the voters is unknown"
     )]
     UnknownVotes,
+    #[error(
+        "do not stop this node: a TLS certificate has expired, so it cannot restart. Renew the certificate first"
+    )]
+    CertificateExpired,
     #[error("{0}")]
     Halted(String),
     #[error("{0}")]
@@ -208,6 +212,9 @@ pub(crate) async fn sync(stage: &Stage, scope: SyncScope) -> Result<(), ProbeErr
     readiness(stage)?;
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
     let id = node.id();
+    if scope == SyncScope::Served && node.health_gauges().certificate_finding(id).is_some() {
+        return Err(ProbeError::CertificateExpired);
+    }
     let image = node.image();
     let (mut all, mut leaderless, mut incomplete) = (0, 0, 0);
     for partition in image.topics().flat_map(|topic| topic.partitions.values()) {

@@ -3,10 +3,12 @@
 use super::super::harness::{Broker, Serve, TEST_TIMEOUT};
 use super::assert_contains;
 use crate::launcher::program;
+use crate::retry::{Retry, ensure};
+use highwater_security::CertificateAuthority;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
 struct SecuredBroker {
@@ -194,6 +196,27 @@ fn a_certificate_maps_to_a_principal_and_is_renewed_without_a_restart() {
         assert!(Instant::now() < deadline, "the new certificate is not used");
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+#[test]
+fn an_expired_certificate_fails_only_the_probe_before_a_stop() {
+    let secured = SecuredBroker::start(|serve| serve);
+    let file = |name| secured.dir.path().join(name);
+    let [certificate, key] = ["ca.pem", "ca.key"].map(|name| std::fs::read_to_string(file(name)).unwrap());
+    let authority = CertificateAuthority::open(&certificate, &key).unwrap();
+    assert_eq!(secured.broker.admin_get("/syncz?stopping").0, 200);
+    // The node loads no certificate that has already expired, so a slow node needs another attempt.
+    Retry::within(TEST_TIMEOUT).run(|| {
+        let now = SystemTime::now();
+        let validity = now - Duration::from_secs(60)..now + Duration::from_secs(4);
+        let hosts = ["localhost", "127.0.0.1"].map(str::to_owned);
+        std::fs::write(file("node-1.pem"), authority.issue("highwater-node", &hosts, validity).unwrap())
+            .unwrap();
+        std::thread::sleep(Duration::from_secs(6));
+        let (status, text) = secured.broker.admin_get("/syncz?stopping");
+        ensure(status == 503 && text.contains("certificate has expired"), || text.clone())
+    });
+    assert_eq!(secured.broker.admin_get("/syncz").0, 200);
 }
 
 #[test]
