@@ -195,6 +195,9 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
         permissions::check_alter_cluster(&client).await?;
+        if state::drained(&client, &[node]).await.is_empty() {
+            note(format!("node {node} was not drained; `highwater cluster nodes` shows the nodes that are"));
+        }
         if mode.is_dry_run() {
             check_configurable(&client, node).await?;
             let mut partitions = state::partitions(&client).await?;
@@ -360,6 +363,10 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     }
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
+    note(format!(
+        "node {node} is stopped, so its disk was not checked for logs that are set aside. Before you discard the disk, \
+         look for directories named *-stray, which may have the only copies of their records"
+    ));
     Ok(Decommissioned { unregistered: true, ..done })
 }
 
