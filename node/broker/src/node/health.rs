@@ -101,7 +101,8 @@ impl Node {
                 "it has started on another data directory, and only the previous one has all records of {count} of its \
                  partitions"
             );
-            let remedy = "If the disk is only unmounted, stop the node, mount the disk, and start the node. Otherwise, \
+            let remedy = "If the previous directory's disk is only unmounted, stop the node, mount that disk, and start \
+                          the node. If this directory is the one that you want, \
                           `highwater cluster elect --all --unclean` shows what an election would lose.";
             NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy)
         })

@@ -200,8 +200,8 @@ async fn preview_remove(client: &Client, node: i32) -> Result<Voters, CliError> 
 pub(super) fn warn_if_too_few(voters: &[i32]) {
     if voters.len() < VOTERS_MIN {
         note(
-            "with fewer than three voters, the quorum stops if any voter fails. Add a node, or run `highwater \
-             cluster add-voter NODE` for one that has no vote",
+            "with fewer than three voters, the quorum stops if any voter fails. If `highwater cluster nodes` \
+             shows no replacement shortly, run `highwater cluster add-voter NODE` for a node without a vote, or add a node",
         );
     }
 }
