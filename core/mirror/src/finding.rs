@@ -33,6 +33,9 @@ pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 /// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
 pub const RESTORE_PENDING: &str = "gets its offsets from the deleted copy back once this copy has caught up";
 
+/// The start of the text of [`nothing_to_copy`].
+pub const NOTHING_TO_COPY: &str = "There is nothing to copy";
+
 /// The text of the finding for a selected topic that a deleted mirror has made writable.
 pub(crate) const MOVED_EARLIER: &str = "an earlier mirror has moved it here.";
 
@@ -287,6 +290,16 @@ pub fn escalate_for_standby(findings: &mut [MirrorFinding], copies: &SortedSet<S
         }
     }
     true
+}
+
+/// Explains why a mirror without topics has nothing to copy, if earlier mirrors have moved the selected ones.
+pub fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
+    let topics = format_name_list(&findings.iter().find(|finding| finding.is_moved_earlier())?.topics);
+    Some(format!(
+        "{NOTHING_TO_COPY}, because an earlier mirror has moved {topics} here. Select other --topics. To \
+         copy a topic again after a rollback, first run `highwater topic delete TOPIC --dry-run` here, save the records \
+         that the source lacks, and then delete the topic here."
+    ))
 }
 
 /// Removes the demand for a decision from the findings that affect no copy. `topics` has each topic's name, and

@@ -8,7 +8,7 @@ use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, Record};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{
-    FindingVerdict, MirrorFinding, PREVIEW_NAME, format_findings, merge_findings,
+    FindingVerdict, MirrorFinding, PREVIEW_NAME, format_findings, merge_findings, nothing_to_copy,
 };
 use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, decode_client_settings};
 use highwater_mirror::plan;
@@ -162,6 +162,9 @@ impl MirrorService {
             (!added.is_empty()).then(|| format!("would add ACLs: {}", plan::format_name_list(&added))),
         );
         notes.extend((!removed.is_empty()).then(|| format!("would remove ACLs: {}", removed.join(", "))));
+        if after.mirrors().topics_of(name).next().is_none() {
+            notes.splice(..0, nothing_to_copy(&findings));
+        }
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(notes)
     }

@@ -11,9 +11,12 @@ use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{
-    FindingVerdict, MirrorFinding, RESTORE_PENDING, escalate_for_standby, format_findings,
+    FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING, escalate_for_standby, format_findings,
+    nothing_to_copy,
 };
-use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
+use highwater_mirror::message::{
+    DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope, encode_client_settings,
+};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::MirrorStatus;
@@ -164,6 +167,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     args.apply(&mut default_mirror(), &mut MirrorOptions::default())?;
     args.connect.run(|client| async move {
         let known = controller::all(&client).await?.into_iter().find(|known| known.name == args.name);
+        let is_new = known.is_none();
         let known_options = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
         let previous =
             known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
@@ -181,7 +185,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         if args.dry_run.is_set() {
             let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
             let command = MirrorControlRequest::DryRun(define(name, mirror, Box::new(options)));
-            return dry_run::print(&args.name, controller::send(&client, &command).await?, output);
+            return preview(&client, args, &command, output).await;
         }
         // Prefer `Create`, which controllers of earlier releases also support.
         let command = if args.standby {
@@ -203,10 +207,38 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         output.print(&created, human)?;
         if args.wait {
             let reported = &created.notes[..created.notes.len().min(NOTES_MAX)];
+            if is_new && created.topics.is_empty() {
+                delete_if_nothing_to_copy(&client, &scope).await?;
+            }
             wait_for_copy(&client, &scope, &selection, reported).await?;
         }
         Ok(())
     })
+}
+
+/// Sends the dry run `command`, and prints the result. Fails if `--wait` would find nothing to copy.
+async fn preview(
+    client: &Client,
+    args: &CreateArgs,
+    command: &MirrorControlRequest,
+    output: Output,
+) -> Result<(), CliError> {
+    let notes = controller::notes(controller::send(client, command).await?)?;
+    match notes.iter().find(|note| args.wait && note.starts_with(NOTHING_TO_COPY)) {
+        Some(reason) => Err(CliError::new(reason)),
+        None => dry_run::print(&args.name, MirrorControlReply::Done(notes), output),
+    }
+}
+
+/// Deletes a new mirror and fails, if earlier mirrors have moved all of its topics. The mirror would otherwise outlive the
+/// failed command, and replace any of those topics that is deleted later with a read-only copy.
+async fn delete_if_nothing_to_copy(client: &Client, scope: &MirrorScope) -> Result<(), CliError> {
+    let status = controller::compared(client, "status", scope).await?;
+    let reason = if status.topics.is_empty() { nothing_to_copy(&status.findings()) } else { None };
+    let Some(reason) = reason else { return Ok(()) };
+    let name = scope.mirror.clone();
+    controller::send(client, &MirrorControlRequest::Delete { name, delete_topics: false }).await?;
+    Err(CliError::new(format!("{reason} The new mirror {} is deleted again.", scope.mirror)))
 }
 
 /// Waits until the mirror has caught up, and prints the final findings that are not `reported` yet.
@@ -306,7 +338,7 @@ fn check_selected_topics(selection: &MirrorSelection, status: &MirrorStatus) -> 
 fn check_empty_mirror(name: &str, found: &[MirrorFinding]) -> Result<(), CliError> {
     let taken = Vec::from_iter(found.iter().filter(|it| it.is_in_other_mirror()).map(ToString::to_string));
     if taken.is_empty() {
-        return findings::nothing_to_copy(found).map_or(Ok(()), |reason| Err(CliError::new(reason)));
+        return nothing_to_copy(found).map_or(Ok(()), |reason| Err(CliError::new(reason)));
     }
     Err(CliError::new(format!(
         "there is nothing to copy{}select other --topics, or run `highwater mirror delete {name}`",

@@ -32,16 +32,6 @@ pub(super) fn within(findings: &[MirrorFinding], topics: &[String]) -> Vec<Mirro
     findings.iter().filter_map(|finding| finding.restricted_to(is_selected)).collect()
 }
 
-/// Explains why a mirror without topics has nothing to copy, if earlier mirrors have moved the selected ones.
-pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
-    let topics = format_name_list(&findings.iter().find(|finding| finding.is_moved_earlier())?.topics);
-    Some(format!(
-        "There is nothing to copy, because an earlier mirror has moved {topics} here. Select other --topics. To \
-         copy a topic again after a rollback, first run `highwater topic delete TOPIC --dry-run` here, save the records \
-         that the source lacks, and then delete the topic here."
-    ))
-}
-
 /// Names the writable topics of a mirror that also has copies. Only their copied records are compared, so those of a
 /// forgotten rehearsal would otherwise pass as migrated.
 pub(super) fn already_writable_note(status: &MirrorStatus) -> Option<MirrorFinding> {

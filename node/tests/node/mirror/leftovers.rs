@@ -133,9 +133,10 @@ fn a_retry_without_a_rollback_fails() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         complete_stage(old, new, "orders");
-        for command in ["check", "create old --wait"] {
+        for command in ["check", "create old --wait --dry-run", "create old --wait"] {
             new.assert_output(&format!("mirror {command} --from {}", old.address), 1, "nothing to copy");
         }
+        new.assert_output("mirror status", 0, "there is no mirror");
     });
 }
 

@@ -4,7 +4,7 @@ mod measure;
 mod target;
 
 use super::create::parse_schemas_url;
-use super::findings::{nothing_to_copy, section};
+use super::findings::section;
 use super::or_unknown;
 use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
@@ -19,7 +19,7 @@ use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::finding::{
-    FindingVerdict, MirrorFinding, PREVIEW_NAME, format_findings, merge_findings,
+    FindingVerdict, MirrorFinding, PREVIEW_NAME, format_findings, merge_findings, nothing_to_copy,
 };
 use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
