@@ -230,6 +230,12 @@ impl MirrorFinding {
         Self { text: text.trim_end().to_owned(), ..self }.after_promotion()
     }
 
+    /// Whether this finding says that `group` still waits for its offsets from a deleted copy.
+    pub fn is_pending_restore_of(&self, group: &str) -> bool {
+        let start = self.text.strip_prefix("the group ").and_then(|rest| rest.strip_prefix(group));
+        start.and_then(|rest| rest.strip_prefix(' ')).is_some_and(|rest| rest.starts_with(RESTORE_PENDING))
+    }
+
     /// Whether this finding names selected topics that a deleted mirror has made writable.
     pub fn is_moved_earlier(&self) -> bool {
         self.text == MOVED_EARLIER

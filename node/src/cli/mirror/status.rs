@@ -206,8 +206,18 @@ fn waits(mirror: &MirrorView) -> Vec<String> {
 
 fn group_remarks(mirror: &MirrorView) -> Vec<String> {
     let mut remarks = Vec::new();
-    if !mirror.copied_groups.is_empty() {
-        remarks.push(format!("groups that follow the source: {}", format_name_list(&mirror.copied_groups)));
+    let (waiting, following): (Vec<_>, Vec<_>) = mirror
+        .copied_groups
+        .iter()
+        .partition(|group| mirror.findings.iter().any(|it| it.is_pending_restore_of(group)));
+    if !following.is_empty() {
+        remarks.push(format!("groups that follow the source: {}", format_name_list(&following)));
+    }
+    if !waiting.is_empty() {
+        remarks.push(format!(
+            "groups that must not start here before their saved offsets are back: {}",
+            format_name_list(&waiting)
+        ));
     }
     if !mirror.moved_groups.is_empty() {
         remarks.push(format!("groups that have moved here: {}", format_name_list(&mirror.moved_groups)));
