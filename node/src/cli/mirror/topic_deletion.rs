@@ -114,7 +114,8 @@ impl MirrorLosses {
                 .iter()
                 .filter_map(|it| it.describe(it.target_only.copied.iter().chain(&it.target_only.produced)));
             let advice = format!(
-                "The source lacks these records or has not confirmed them; `highwater consume` saves them:\n      {}",
+                "The source lacks these records or has not confirmed them. If a node of either cluster is down, repeat \
+                 the command once it is back. `highwater consume` saves them:\n      {}",
                 Vec::from_iter(lines).join("\n      ")
             );
             self.refusals.push(loss_reason(status, impact, &topics, &advice));
