@@ -189,9 +189,7 @@ impl TargetTopics {
     /// decision. Returns whether there was such a topic.
     fn discount_failovers(&mut self, image: &MetadataImage, cluster_id: &str) -> bool {
         let history = image.mirrors().history();
-        let is_copying =
-            self.origins.values().any(|it| matches!(it, TopicOrigin::Copied | TopicOrigin::Planned));
-        if !is_copying || self.has_live_topic(image, cluster_id) {
+        if !self.is_copying() || self.has_live_topic(image, cluster_id) {
             return false;
         }
         let names =
@@ -205,6 +203,11 @@ impl TargetTopics {
             }
         }
         !names.is_empty()
+    }
+
+    /// Whether any mirror copies a topic of the source, or is about to.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.origins.values().any(|it| matches!(it, TopicOrigin::Copied | TopicOrigin::Planned))
     }
 
     /// Whether a topic exists that was, or may have been, promoted from the source.

@@ -9,6 +9,9 @@ use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, is_internal
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
 
+/// The pattern of a mirror that was created without `--topics` or `--groups`.
+pub const SELECT_ALL: &str = ".*";
+
 /// The metadata topic of Kafka's tiered storage. Kafka does not flag it as internal, but a mirror treats it as
 /// internal.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";

@@ -9,7 +9,7 @@ use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin, revoked_grant};
-use crate::selection::matches_acl;
+use crate::selection::{SELECT_ALL, matches_acl};
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Acl, Authorizer, PatternType, Permission, ResourceType, WILDCARD};
@@ -43,6 +43,7 @@ impl SyncDraft<'_> {
         let exclusions = self.exclusions_of_other_stages();
         let mut admitted = SortedSet::new();
         let mut excluded = Vec::new();
+        let mut unneeded = Vec::new();
         for acl in source_acls {
             let is_new_grant = acl.permission == Permission::Allow
                 && !self.image().security().acls.contains(acl)
@@ -62,9 +63,19 @@ impl SyncDraft<'_> {
                     .or_else(|| self.broad_grant_finding(acl, source_acls, topics))
             {
                 self.findings.push(finding);
+            } else if is_new_grant && self.is_unneeded_grant(acl, topics) {
+                unneeded.push(acl.to_string());
             } else {
                 admitted.insert(acl.clone());
             }
+        }
+        if !unneeded.is_empty() {
+            let sentence = format!(
+                "These ACLs are not copied while no topic of this source is being copied: {}. `highwater acl allow` \
+                 sets them here.",
+                format_name_list(&unneeded)
+            );
+            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
         }
         if !excluded.is_empty() {
             let sentence = format!(
@@ -81,6 +92,17 @@ impl SyncDraft<'_> {
             self.findings.push(if is_only_stage { finding.needing(Decision::Acls) } else { finding });
         }
         admitted
+    }
+
+    /// Whether a new grant must wait for a copy, because no client can be about to move. After the last promotion, the
+    /// source may hand out grants for its own clean-up. A mistyped `--topics` must not create administrators either.
+    fn is_unneeded_grant(&self, grant: &Acl, topics: &TargetTopics) -> bool {
+        let selects_nothing =
+            self.mirror.topics != SELECT_ALL && grant.resource_type == ResourceType::Cluster;
+        let may_affect_applications = topics.has_topic_in_use()
+            && (grant.resource_type != ResourceType::Topic
+                || !topics.covered_by(grant, TopicOrigin::Promoted).is_empty());
+        !topics.is_copying() && (may_affect_applications || selects_nothing)
     }
 
     fn has_moved_without_acls(&self, topic: &str) -> bool {
@@ -428,9 +450,13 @@ impl SyncDraft<'_> {
     /// Reports the source's grants that do not follow it: released ones, and copied ones with `--no-acls`.
     pub(super) fn report_leftover_grants(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
         let mirrors = self.image().mirrors();
-        let is_unchecked =
-            !mirrors.iter().any(|(_, it)| it.cluster_id == catalog.cluster_id && it.should_copy_rules);
-        for rule in &self.copied_rules {
+        let is_unchecked = !mirrors
+            .iter()
+            .any(|(_, it)| it.cluster_id == catalog.cluster_id && it.should_copy_rules && !it.is_paused);
+        let of_siblings = self.copied_by_siblings.difference(&self.copied_rules);
+        let of_siblings =
+            of_siblings.filter(|rule| catalog.acls.is_none() && matches!(rule, CopiedRule::Acl(_)));
+        for rule in self.copied_rules.iter().chain(of_siblings) {
             let (acl, reason) = match (rule, &catalog.acls) {
                 (CopiedRule::ReleasedAcl(acl), _) if !self.image().security().acls.contains(acl) => {
                     if !self.is_full() && !self.mirror.is_paused {
@@ -454,7 +480,8 @@ impl SyncDraft<'_> {
                 let origin = match rule {
                     CopiedRule::ReleasedAcl(_) => "Both clusters had",
                     _ if self.inherited_rules.contains(rule) => "An earlier mirror copied",
-                    _ => "This mirror copied",
+                    _ if self.copied_rules.contains(rule) => "This mirror copied",
+                    _ => "Another mirror copied",
                 };
                 let sentence =
                     format!("{origin} this ACL, and {reason}: {acl}. `highwater acl remove` ends it.");

@@ -9,6 +9,7 @@ use highwater_core::metadata::{
     CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
     MirrorTopic, PlanContext, Record,
 };
+use highwater_core::security::Permission;
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
 
@@ -172,6 +173,7 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
 /// Returns the notes that say what the deletion of a mirror and its copies leaves behind in both clusters.
 pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let mut notes = history::history_notes(image, name);
+    notes.extend(remaining_grants_note(image, name));
     let mut fenced = mirrored_topics(image, name);
     fenced.retain(|(_, copy)| copy.is_fenced && !copy.phase.is_writable());
     if let Some(mirror) = image.mirrors().get(name)
@@ -184,6 +186,23 @@ pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
             format_name_list(&topics), unfence_command(mirror, &topics)));
     }
     notes
+}
+
+/// Names the grants that a mirror has copied, if it has promoted nothing. They outlive an abandoned attempt.
+fn remaining_grants_note(image: &MetadataImage, name: &str) -> Option<String> {
+    let mirrors = image.mirrors();
+    if mirrors.topics_of(name).any(|(_, copy)| copy.phase.is_writable()) {
+        return None;
+    }
+    let acls = mirrors
+        .rules_of(name)
+        .filter_map(|rule| if let CopiedRule::Acl(acl) = rule { Some(acl) } else { None });
+    let grants =
+        acls.filter(|acl| acl.permission == Permission::Allow && image.security().acls.contains(acl));
+    let grants = Vec::from_iter(grants.map(ToString::to_string));
+    (!grants.is_empty()).then(|| {
+        format!("These copied ACLs stay here until `highwater acl remove`: {}.", format_name_list(&grants))
+    })
 }
 
 /// Returns the quoted command that removes the ACLs of `promote --fence` at the source.

@@ -7,6 +7,7 @@ use highwater_command_support::connect::addresses_for;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
 use highwater_core::security::{Secret, jaas};
+use highwater_mirror::selection::SELECT_ALL;
 use highwater_mirror_link::SourceDial;
 use highwater_mirror_link::source::{REQUEST_TIMEOUT, SourceClient, request_timeout};
 use highwater_operations::CliError;
@@ -47,8 +48,8 @@ pub(super) fn default_mirror() -> Mirror {
         bootstrap: String::new(),
         client: Secret::default(),
         cluster_id: String::new(),
-        topics: ".*".to_owned(),
-        groups: ".*".to_owned(),
+        topics: SELECT_ALL.to_owned(),
+        groups: SELECT_ALL.to_owned(),
         should_copy_rules: true,
         has_local_retention: false,
         bytes_per_second_max: None,

@@ -130,3 +130,50 @@ fn a_failback_keeps_revocations_and_reports_outdated_settings() {
         assert!(!old.run_ok("acl list").contains("bob"));
     });
 }
+
+#[test]
+fn new_grants_wait_until_a_topic_is_being_copied() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster");
+        start_stage(old, new, "ordrs");
+        assert!(!new.run_ok("acl list").contains("ANONYMOUS"));
+
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        old.run_ok("acl allow --user cleaner --operation all --cluster --group cleaners");
+        new.until("mirror status old", "not copied while no topic of this source is being copied");
+        assert!(!new.run_ok("acl list").contains("cleaner"));
+        start_stage(old, new, "refunds");
+        assert!(new.run_ok("acl list").contains("cleaner"));
+    });
+}
+
+#[test]
+fn the_deletion_of_an_abandoned_attempt_names_its_grants() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user dev --operation all --group tests");
+        start_stage(old, new, "orders");
+        new.assert_output(
+            "mirror delete old --delete-topics --execute",
+            0,
+            "stay here until `highwater acl remove`",
+        );
+    });
+}
+
+#[test]
+fn a_mirror_without_acls_asks_about_the_grants_of_a_paused_mirror() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        for user in ["ANONYMOUS", "fired"] {
+            old.run_ok(&format!("acl allow --user {user} --operation all --topic refunds"));
+        }
+        start_stage(old, new, "orders");
+        new.run_ok("mirror pause old");
+        old.run_ok("acl remove --user fired");
+        new.run_ok(&format!("mirror create other --from {} --topics refunds --no-acls --wait", old.address));
+        new.assert_output("mirror promote other", 1, "Another mirror copied this ACL");
+    });
+}
