@@ -193,7 +193,7 @@ impl StraysArgs {
         let all_topics =
             StrayTopic::group(listings.by_broker.into_iter().map(|(broker, listing)| (broker, listing.logs)));
         let topic_count = all_topics.len();
-        let mut topics = self.select(all_topics)?;
+        let mut topics = self.select(all_topics, &mut report.errors)?;
         self.check_changes(client, &topics).await?;
         if self.action == StrayAction::Delete && !topics.is_empty() {
             check_partitions_have_leaders(client, &topics).await?;
@@ -282,8 +282,13 @@ impl StraysArgs {
         }
     }
 
-    /// Returns the topics that the command names. Fails if a name matches no topic, or is ambiguous.
-    fn select(&self, mut topics: Vec<StrayTopic>) -> Result<Vec<StrayTopic>, CliError> {
+    /// Returns the topics that the command names. Fails if a name matches no topic, or is ambiguous. An adoption of
+    /// all topics leaves the ambiguous ones out, and adds them to `errors`.
+    fn select(
+        &self,
+        mut topics: Vec<StrayTopic>,
+        errors: &mut Vec<String>,
+    ) -> Result<Vec<StrayTopic>, CliError> {
         let is_named = |topic: &StrayTopic, name: &String| {
             topic.name.as_ref() == Some(name) || topic.id.to_string() == *name
         };
@@ -294,17 +299,29 @@ impl StraysArgs {
             )));
         }
         topics.retain(|topic| self.topics.is_empty() || self.topics.iter().any(|name| is_named(topic, name)));
-        for pair in topics.windows(2).filter(|pair| pair[0].name == pair[1].name) {
-            let Some(name) = &pair[0].name else { continue };
-            let is_deleted_by_name = self.action == StrayAction::Delete && self.topics.contains(name);
-            if self.action == StrayAction::Adopt || is_deleted_by_name {
-                return Err(CliError::new(format!(
-                    "several topics were named {name}: select one by its id, such as {} or {}",
-                    pair[0].id, pair[1].id
-                )));
+        let mut selected = Vec::new();
+        for namesakes in topics.chunk_by(|first, second| first.name == second.name) {
+            match &namesakes[0].name {
+                Some(name) if namesakes.len() > 1 && self.needs_unique_name(name) => {
+                    let ids = Vec::from_iter(namesakes.iter().map(|topic| topic.id.to_string())).join(" or ");
+                    let problem = format!(
+                        "several topics were named {name}: select one by its id, such as {ids}. `highwater log dump \
+                         DIRECTORY` shows the times of their records"
+                    );
+                    if !self.topics.is_empty() {
+                        return Err(CliError::new(problem));
+                    }
+                    errors.push(problem);
+                }
+                _ => selected.extend_from_slice(namesakes),
             }
         }
-        Ok(topics)
+        Ok(selected)
+    }
+
+    fn needs_unique_name(&self, name: &String) -> bool {
+        self.action == StrayAction::Adopt
+            || (self.action == StrayAction::Delete && self.topics.contains(name))
     }
 
     async fn delete(&self, client: &Client, topic: &StrayTopic) -> Result<AffectedLogs, CliError> {

@@ -89,3 +89,18 @@ fn a_killed_node_deletes_a_new_topic_that_was_deleted_in_its_absence() {
     Retry::within(TEST_TIMEOUT).until("the log is removed", || !log.exists());
     assert!(run_ok(&one, &["cluster", "strays"]).contains("no stray logs"));
 }
+
+#[test]
+fn an_ambiguous_name_does_not_keep_other_topics_from_being_adopted() {
+    let root = tempfile::tempdir().expect("a directory");
+    let serve = node_with_foreign_logs(root.path(), &["gone", "other", "orders"]);
+    let local = root.path().join("local");
+    std::fs::rename(local.join("other-0"), root.path().join("saved")).expect("the log exists");
+    serve.start().stop_cleanly();
+    std::fs::rename(root.path().join("saved"), local.join("gone-0")).expect("the first log was set aside");
+    let broker = serve.start();
+    let error = try_run(&broker, &["cluster", "strays", "adopt", "--all", "--execute"]).unwrap_err();
+    assert!(error.contains("several topics were named gone"), "{error}");
+    let topics = run_ok(&broker, &["topic", "list"]);
+    assert!(topics.contains("orders") && !topics.contains("gone"), "{topics}");
+}
