@@ -107,7 +107,9 @@ impl fmt::Display for OtherNode {
             CopyStatus::Covered { end } | CopyStatus::Diverged { end } => {
                 write!(f, "node {id} of this cluster runs at {address}, with metadata up to offset {end}")
             }
-            CopyStatus::Unknown(UnknownCause::Stopped) => write!(f, "node {id} does not run at {address}"),
+            CopyStatus::Unknown(UnknownCause::Stopped) => {
+                write!(f, "node {id} does not run at {address}, or has no metadata of this cluster")
+            }
             CopyStatus::Unknown(UnknownCause::Unreachable) => {
                 write!(f, "node {id} cannot be reached at {address}")
             }

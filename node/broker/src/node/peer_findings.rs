@@ -57,8 +57,7 @@ impl Node {
             "its clock has jumped {} min {direction}{or_downtime}, and it will trust the new time after highwater.clock.jump.wait.ms",
             minutes(jump.ahead_ms)
         );
-        let remedy =
-            "If the new time is wrong, correct the clock now. Otherwise this finding ends with the wait.";
+        let remedy = "If the new time is wrong, correct the clock now. When the wait ends, so does this finding, and records and offsets expire by the new time.";
         Some(NodeFinding::new(self.id(), FindingKind::ClockSkew, problem, remedy))
     }
 }

@@ -364,8 +364,9 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
     note(format!(
-        "node {node} is stopped, so its disk was not checked for logs that are set aside. Before you discard the disk, \
-         look for directories named *-stray, which may have the only copies of their records"
+        "node {node} is stopped, so its disk was not checked. It may have the only copies of records: in directories named \
+         *-stray, and in the log of any partition that has had an unclean election since the node stopped. `highwater log \
+         dump DIRECTORY` reads them"
     ));
     Ok(Decommissioned { unregistered: true, ..done })
 }

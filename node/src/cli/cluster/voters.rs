@@ -169,8 +169,8 @@ pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), C
     let mode = args.dry_run.mode();
     let voters = args.connect.run(|client| async move {
         if !voter_ids(&quorum::describe(&client).await?).contains(&node) {
-            note(format!("node {node} is no voter now, so this only keeps it from becoming one. That has no effect on a node that has \
-                 not joined the cluster yet, so repeat the command once it has"));
+            note(format!("node {node} is no voter now, so this releases any vote that is reserved for it, and keeps it from \
+                 becoming one. If the node has yet to join the cluster, repeat the command once it has"));
         }
         if mode.is_dry_run() {
             return preview_remove(&client, node).await;
