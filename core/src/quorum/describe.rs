@@ -30,7 +30,7 @@ pub struct ReplicaStatus {
     /// The leader reports the current time for itself.
     pub fetched_at: Option<Instant>,
     /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
-    /// `None` if that is not known to have happened in this epoch.
+    /// `None` if that is not known to have happened in this epoch, or if the replica has lost its data directory.
     pub caught_up_at: Option<Instant>,
 }
 
@@ -39,19 +39,20 @@ impl Quorum {
     /// not the leader, or if `replica` is a peer for which the leader has no record of a fetch in this epoch.
     pub fn replica_status(&self, replica: ReplicaKey, now: Instant) -> ReplicaStatus {
         let unknown = ReplicaStatus { replica, log_end: None, fetched_at: None, caught_up_at: None };
+        let has_disk = !self.has_lost_disk(replica);
         match &self.role {
             QuorumRole::Leader(_) if replica == self.local_key => ReplicaStatus {
                 replica,
                 log_end: Some(self.log.end),
                 fetched_at: Some(now),
-                caught_up_at: Some(now),
+                caught_up_at: has_disk.then_some(now),
             },
             QuorumRole::Leader(state) => {
                 state.replicas.get(&replica).map_or(unknown, |progress| ReplicaStatus {
                     replica,
                     log_end: Some(progress.end),
                     fetched_at: Some(progress.fetched_at),
-                    caught_up_at: progress.caught_up_at,
+                    caught_up_at: if has_disk { progress.caught_up_at } else { None },
                 })
             }
             _ => unknown,

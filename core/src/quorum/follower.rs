@@ -228,7 +228,10 @@ impl Quorum {
                 let request = SnapshotFetch { epoch, correlation, id, position };
                 self.send(leader.id, QuorumMessage::SnapshotFetch(request), out);
             }
-            None => self.send_fetch(leader.id, request, out),
+            None => {
+                self.report_lost_disk(leader.id, out);
+                self.send_fetch(leader.id, request, out);
+            }
         }
     }
 

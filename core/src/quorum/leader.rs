@@ -58,6 +58,8 @@ pub(super) struct QuorumReplicaProgress {
     resumed_at: Option<Instant>,
     /// The last time at which the replica fetched from the leader's log end, and was thus fully caught up.
     pub(super) caught_up_at: Option<Instant>,
+    /// The last time at which the replica reported that its data directory was removed.
+    pub(super) disk_lost_at: Option<Instant>,
 }
 
 /// A fetch whose reply the leader delays until it has new records or a new high watermark to send, or the
@@ -105,9 +107,17 @@ impl QuorumLeaderState {
             if is_fresh { now } else { progress.map_or(self.elected_at, |progress| progress.fresh_fetch_at) };
         let caught_up_before = progress.and_then(|progress| progress.caught_up_at);
         let caught_up_at = if end >= log_end { Some(now) } else { caught_up_before };
+        let disk_lost_at = progress.and_then(|progress| progress.disk_lost_at);
         self.replicas.insert(
             from,
-            QuorumReplicaProgress { end, fetched_at: now, fresh_fetch_at, resumed_at, caught_up_at },
+            QuorumReplicaProgress {
+                end,
+                fetched_at: now,
+                fresh_fetch_at,
+                resumed_at,
+                caught_up_at,
+                disk_lost_at,
+            },
         );
         if self.replicas.len() > REPLICAS_MAX {
             let least_recent =

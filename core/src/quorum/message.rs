@@ -47,6 +47,8 @@ pub enum QuorumMessage {
     SnapshotChunk(SnapshotChunk),
     /// A dedicated controller reports its address and rack to the leader. Requires metadata level 8.
     RegisterController { epoch: LeaderEpoch, registration: crate::voters::ControllerRegistration },
+    /// A replica tells the leader that its data directory was removed. Earlier releases drop this message.
+    DiskLost { epoch: LeaderEpoch },
 }
 
 /// A request for a vote or pre-vote, sent as [`QuorumMessage::Vote`].
@@ -197,6 +199,7 @@ impl QuorumMessage {
             | Self::Fetch(FetchRequest { epoch, .. })
             | Self::FetchReply(FetchReply { epoch, .. })
             | Self::RegisterController { epoch, .. }
+            | Self::DiskLost { epoch }
             | Self::SnapshotFetch(SnapshotFetch { epoch, .. })
             | Self::SnapshotChunk(SnapshotChunk { epoch, .. }) => *epoch,
         }

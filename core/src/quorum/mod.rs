@@ -46,6 +46,7 @@ mod follower;
 mod leader;
 mod lineage;
 mod log;
+mod lost_disks;
 mod message;
 mod moved_voters;
 mod random;
@@ -172,6 +173,8 @@ pub struct Quorum {
     /// An epoch of the recovered quorum that this replica has refused, in this process or an earlier one.
     refused_recovery: Option<LeaderEpoch>,
     other_quorum: Option<OtherQuorum>,
+    /// Whether this replica's data directory has been removed.
+    is_disk_lost: bool,
     /// The listing of each peer's address, as of the peer's last message.
     address_listings: SortedMap<BrokerId, AddressListing>,
     /// The last leader that this replica has voted for, or that a peer at an expected address has named.
@@ -259,6 +262,7 @@ impl Quorum {
             deferred_recovery: None,
             refused_recovery: None,
             other_quorum: None,
+            is_disk_lost: false,
             address_listings: SortedMap::new(),
             witnessed_leader: None,
             term_nonce: crate::random::mix(seed),
@@ -534,6 +538,7 @@ impl Quorum {
         match message {
             // `QuorumCell` handles this message, because it changes the metadata.
             QuorumMessage::RegisterController { .. } => {}
+            QuorumMessage::DiskLost { .. } => self.handle_lost_disk(now.mono, from),
             QuorumMessage::Vote(request) => self.handle_vote(now, from, &request, out),
             QuorumMessage::VoteReply(reply) => self.handle_vote_reply(now, from, &reply, out),
             QuorumMessage::BeginEpoch(begin) => self.handle_begin_epoch(now, from, &begin, out),

@@ -43,7 +43,7 @@ pub(crate) enum ProbeError {
     )]
     OutOfSync { all: usize, leaderless: usize, incomplete: usize, failed: usize },
     #[error(
-        "restart no node now: the quorum lacks the vote of node {id}, which is down, or has a new disk and is catching up. If it \
+        "restart no node now: the quorum lacks the vote of node {id}, which is down, has lost its data directory, or has a new disk and is catching up. If it \
              is gone for good, run `highwater cluster remove-voter {id}`"
     )]
     MissingVote { id: BrokerId },
@@ -230,13 +230,14 @@ pub(crate) async fn sync(stage: &Stage, scope: SyncScope) -> Result<(), ProbeErr
     }
     let failed = if scope == SyncScope::Assigned { node.partition_table().counts().1 } else { 0 };
     match (leaderless, incomplete, failed) {
-        (0, 0, 0) => check_votes(node).await,
+        (0, 0, 0) => check_votes(node, scope).await,
         (_, _, failed) => Err(ProbeError::OutOfSync { all, leaderless, incomplete, failed }),
     }
 }
 
-/// Fails unless every voter is known to be able to vote.
-async fn check_votes(node: &Node) -> Result<(), ProbeError> {
-    let missing = node.query_missing_votes().await.ok_or(ProbeError::UnknownVotes)?;
+/// Fails unless every voter is known to be able to vote. A node whose own vote is missing can stop without harm.
+async fn check_votes(node: &Node, scope: SyncScope) -> Result<(), ProbeError> {
+    let mut missing = node.query_missing_votes().await.ok_or(ProbeError::UnknownVotes)?;
+    missing.retain(|id| scope == SyncScope::Assigned || *id != node.id());
     missing.into_iter().next().map_or(Ok(()), |id| Err(ProbeError::MissingVote { id }))
 }

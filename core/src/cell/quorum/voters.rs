@@ -36,6 +36,11 @@ impl<T, V> QuorumCell<T, V> {
         self.quorum.set_address_listing(peer, listing);
     }
 
+    /// See [`Quorum::set_disk_lost`](crate::quorum::Quorum::set_disk_lost).
+    pub const fn set_disk_lost(&mut self, is_lost: bool) {
+        self.quorum.set_disk_lost(is_lost);
+    }
+
     /// Returns the change of voters that is in progress or proposed, if this node is the active controller.
     pub fn proposed_voter_change(&self, now: Instant) -> Option<ProposedVoterChange> {
         if !self.quorum.is_active() {

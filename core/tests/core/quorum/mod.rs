@@ -10,6 +10,7 @@ pub(crate) mod fencing;
 #[cfg(not(sim))]
 mod interleavings;
 #[cfg(not(sim))]
+mod lost_disks;
 mod moved_voters;
 pub(crate) mod recovery;
 pub(crate) mod replication;

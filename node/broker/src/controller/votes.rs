@@ -77,6 +77,13 @@ impl ControllerCell {
         self.cell.lock().ok().map(|state| state.cell.quorum().local_key())
     }
 
+    /// Tells the quorum whether this node's data directory is missing.
+    pub(crate) fn set_disk_lost(&self, is_lost: bool) {
+        if let Ok(mut state) = self.cell.lock() {
+            state.cell.set_disk_lost(is_lost);
+        }
+    }
+
     /// Returns the nodes that should be voters of the metadata quorum but cannot vote now. Only the active
     /// controller is in contact with every voter. Other nodes know only about their own vote, former voters
     /// that wait to rejoin the quorum, and voters whose brokers host replicas but are not active. The set is
@@ -86,13 +93,14 @@ impl ControllerCell {
         let Ok(state) = self.cell.lock() else { return SortedSet::new() };
         let quorum = state.cell.quorum();
         let (local_key, is_voter, is_active) = (quorum.local_key(), quorum.is_voter(), quorum.is_active());
+        let has_lost_disk = quorum.has_lost_disk(local_key);
         let voters = quorum.describe(now).voters;
         let image = state.cell.controller().image().clone();
         drop(state);
         let is_missing = |voter: &&ReplicaStatus| {
             let id = voter.replica.id;
             if id == local_key.id {
-                !is_voter
+                !is_voter || has_lost_disk
             } else if is_active {
                 voter.caught_up_at.is_none_or(|at| at + VOTER_LAG_MAX < now)
             } else {

@@ -8,6 +8,11 @@ use highwater_core::ids::BrokerId;
 use highwater_core::quorum::HistoryConflict;
 use highwater_core::sorted::SortedSet;
 
+const REMOVED_DIRECTORY: &str = "its data directory was removed or has lost essential files, so its replicas or its vote end with its process";
+const REMOVED_FILES_REMEDY: &str = "Stop no other node. Move the partitions that have no other replica with `highwater \
+    cluster reassign`, or save their records. Then restart this node, which fetches the others again. If it refuses what \
+    is left of its data directory, move that directory aside.";
+
 impl Node {
     /// Assesses the cluster's risks, which visits every partition. Returns `None` unless this node is the active
     /// controller, because no other node knows the state of all voters.
@@ -23,7 +28,7 @@ impl Node {
     /// that controller is in contact with every voter, so other nodes query it.
     pub async fn query_missing_votes(&self) -> Option<SortedSet<BrokerId>> {
         let mut missing = self.controller().missing_votes();
-        if missing.is_empty() && !self.controller().is_active() {
+        if missing.iter().all(|id| *id == self.id()) && !self.controller().is_active() {
             missing.extend(self.forwarder.query_quorum_health().await?.missing_voters);
         }
         Some(missing)
@@ -35,9 +40,11 @@ impl Node {
         findings.extend(self.history_finding());
         findings.extend(self.missing_history_finding());
         findings.extend(self.other_quorum_finding());
+        findings.extend(self.foreign_controllers_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.offline_logs_finding());
         findings.extend(self.removed_files_finding());
+        findings.extend(self.lost_voter_findings());
         findings.extend(self.absent_directory_finding());
         findings.extend(self.lost_records_finding());
         findings.extend(self.rollback_finding());
@@ -79,19 +86,37 @@ impl Node {
 
     fn removed_files_finding(&self) -> Option<NodeFinding> {
         let problem = match self.healing().removed_replica_count() {
-            _ if self.data_dir().is_removed() => {
-                "its data directory was removed or has lost essential files, so its replicas or its vote end with its process"
-                    .to_owned()
-            }
+            _ if self.data_dir().is_removed() => REMOVED_DIRECTORY.to_owned(),
             0 => return None,
             count => format!(
                 "the files of {count} of its replicas were removed, so those replicas end with its process"
             ),
         };
-        let remedy = "Stop no other node. Move the partitions that have no other replica with `highwater cluster \
-                      reassign`, or save their records. Then restart this node, which fetches the others again. If it \
-                      refuses what is left of its data directory, move that directory aside.";
-        Some(NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy))
+        Some(NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, REMOVED_FILES_REMEDY))
+    }
+
+    /// Reports the other voters whose data directories were removed, because no command queries a standby controller.
+    fn lost_voter_findings(&self) -> Vec<NodeFinding> {
+        let finding =
+            |id| NodeFinding::new(id, FindingKind::OfflineLogs, REMOVED_DIRECTORY, REMOVED_FILES_REMEDY);
+        let findings = self.controller().inspect(|quorum, _| {
+            let lost =
+                quorum.voters().keys().filter(|voter| voter.id != self.id() && quorum.has_lost_disk(*voter));
+            lost.map(|voter| finding(voter.id)).collect()
+        });
+        findings.unwrap_or_default()
+    }
+
+    /// Reports that the nodes at the controllers' addresses have founded another cluster.
+    fn foreign_controllers_finding(&self) -> Option<NodeFinding> {
+        let other = self.peers().foreign_cluster_id()?;
+        self.controller().active_controller().is_none().then(|| {
+            let problem = format!(
+                "it has no controller, and a node at a controller's address belongs to the cluster {other}. Either that \
+                 address is wrong, or the controllers have started on empty disks"
+            );
+            NodeFinding::new(self.id(), FindingKind::HistoryRefused, problem, HistoryConflict::remedy("this node"))
+        })
     }
 
     fn absent_directory_finding(&self) -> Option<NodeFinding> {

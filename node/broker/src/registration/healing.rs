@@ -246,6 +246,7 @@ impl BackgroundWorker for HealingService {
         let intervals = HealingIntervals::new(&self.view.broker_config());
         self.send_retention_floors();
         self.removed_files.run_if_due(started_at, &self.view, &self.data_dir);
+        self.controller.set_disk_lost(self.data_dir.is_removed());
         self.send_due_report(intervals);
         self.run_due_round(intervals);
         self.serve_status_requests();

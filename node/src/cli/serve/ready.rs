@@ -55,9 +55,10 @@ async fn log_while_waiting(node: &Node) -> Infallible {
             None if node.peers().foreign_cluster_id().is_some() => {
                 let (own, other) = (node.data_dir().cluster_id(), node.peers().foreign_cluster_id());
                 tracing::error!(
-                    "not ready: the data directory {} belongs to cluster {}, and the nodes that answer to cluster {}. To join \
-                     that one, start with an empty directory; to go on with this one, name its own nodes with \
-                     --initial-controllers",
+                    "not ready: the data directory {} belongs to cluster {}, and the nodes that answer to cluster {}. If \
+                     the controllers have lost their disks, this directory may have the only copy of the metadata and \
+                     records: do not erase it, and follow docs/lost-metadata.md. If the addresses are wrong, name this \
+                     cluster's nodes with --initial-controllers. To join the other cluster, use another data directory",
                     node.data_dir().path().display(),
                     own.unwrap_or_default(),
                     other.unwrap_or_default()
