@@ -5,8 +5,10 @@
 //! commits it as one batch.
 
 use super::{CHECKS_ACLS, ConfigResource, DENIES_WITHOUT_ACL, MetadataImage, Record};
+use super::{CopiedRule, MirrorRecord, SourceRecord};
 use crate::config::ConfigMap;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
+use crate::security::Permission;
 use crate::security::{Acl, Acls, SecurityRecord, affects_authentication};
 use crate::tier::ManifestPointer;
 use crate::time::Timestamp;
@@ -266,11 +268,40 @@ pub fn is_restorable(record: &Record) -> bool {
             | SecurityRecord::Credential(_, _, Some(_))
             | SecurityRecord::DecoyKey(_),
         ) => true,
+        Record::Mirror(MirrorRecord::Source(entry)) => matches!(
+            **entry,
+            SourceRecord::Rule(
+                _,
+                CopiedRule::RevokedGrant(_) | CopiedRule::ExcludedAcls(_) | CopiedRule::Registry(_),
+                true
+            )
+        ),
         _ => false,
     }
 }
 
 impl MetadataImage {
+    /// Returns the records that a restore of the whole cluster sends besides its topics.
+    pub fn restorable_records(&self) -> Vec<Record> {
+        let mirrors = self.mirrors();
+        let history = mirrors.history();
+        let of_deleted =
+            history.cluster_ids().into_iter().flat_map(|id| history.rules_of(id).map(move |rule| (id, rule)));
+        let of_existing = mirrors
+            .iter()
+            .flat_map(|(name, mirror)| mirrors.rules_of(name).map(|rule| (mirror.cluster_id.as_str(), rule)));
+        // A restore ends all mirrors. Without these entries, the next one would grant revoked access again.
+        let revoked = of_deleted.chain(of_existing).filter_map(|(cluster_id, rule)| {
+            let CopiedRule::Acl(acl) = rule else { return None };
+            let is_revoked = acl.permission == Permission::Allow && !self.security().acls.contains(acl);
+            let entry =
+                SourceRecord::Rule(cluster_id.to_owned(), CopiedRule::RevokedGrant(acl.clone()), true);
+            (is_revoked && self.supports_redundancy())
+                .then(|| Record::Mirror(MirrorRecord::Source(Box::new(entry))))
+        });
+        self.snapshot().into_iter().filter(is_restorable).chain(revoked).collect()
+    }
+
     /// Returns how the strictest registered broker treats resources without an ACL.
     pub fn default_access(&self) -> DefaultAccess {
         let is_announced = |feature: &str| {

@@ -148,6 +148,11 @@ impl RestorePlanner<'_> {
                 Record::Security(SecurityRecord::Acl(acl, true)) => Some(acl),
                 _ => None,
             }))?;
+            if self.controller.latest.supports_redundancy() {
+                self.add(
+                    restoration.records.iter().filter(|record| matches!(record, Record::Mirror(_))).cloned(),
+                );
+            }
             if restoration.next_producer_id > self.controller.latest.next_producer_id() {
                 self.add([Record::ProducerIds { next: restoration.next_producer_id }]);
             }

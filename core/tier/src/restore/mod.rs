@@ -65,7 +65,7 @@ use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::schemas::{Compatibility, ExportedVersion, SchemaId};
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
-    OriginalTopic, PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic, is_restorable,
+    OriginalTopic, PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic,
 };
 use highwater_core::metadata::{ConfigResource, MetadataImage, Topic};
 use highwater_core::replica::{PROMOTED_EPOCH_MIN, is_promoted};
@@ -468,7 +468,7 @@ impl RestorePlan {
         let leap = PRODUCER_ID_JUMP.saturating_mul(i64::from(leaps));
         self.had_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
         restoration.generation = Some(options.generation);
-        restoration.records = image.snapshot().into_iter().filter(is_restorable).collect();
+        restoration.records = image.restorable_records();
         restoration.next_producer_id = ProducerId(image.next_producer_id().0.saturating_add(leap));
     }
 

@@ -98,6 +98,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 &mut plan.restoration.records,
             );
         }
+        if !summary.checks_protection {
+            // The controller of an earlier release would refuse the whole restore because of these records.
+            plan.restoration.records.retain(|record| !matches!(record, Record::Mirror(_)));
+        }
         plan.acl_changes.omit_existing_users(&target.user_names().await);
         let weaknesses = Vec::from_iter(Self::find_revoked_access(&plan));
         self.validate(target, &selection.selected, &plan, weaknesses).await?;

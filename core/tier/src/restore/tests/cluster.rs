@@ -302,6 +302,27 @@ fn mirror_topic_is_restored_as_promoted_and_the_backup_omits_credentials() {
     assert!(is_promoted(copied) && !is_promoted(regular) && new.image.mirrors().is_empty());
 }
 
+#[test]
+fn a_restored_cluster_remembers_the_copied_grants_that_were_revoked() {
+    use highwater_core::metadata::{
+        CopiedRule, FORMAT_FEATURE, FORMAT_REDUNDANCY, MirrorRecord, SourceRecord,
+    };
+
+    let level = Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY };
+    let grant = read_rule(Permission::Allow, "intern", "orders");
+    let mut lost = LostCluster::default();
+    lost.topic("orders", 1, &[]);
+    lost.replay(&level);
+    let entry = SourceRecord::Rule("source".to_owned(), CopiedRule::Acl(grant.clone()), true);
+    lost.replay(&Record::Mirror(MirrorRecord::Source(Box::new(entry))));
+
+    let mut new = NewCluster::with_brokers(3);
+    new.image.replay(&level);
+    assert_eq!(new.restore(&lost.plan(OPTIONS).restoration).error_code, ErrorCode::None);
+    let rules = Vec::from_iter(new.image.mirrors().history().rules_of("source"));
+    assert_eq!(rules, [&CopiedRule::RevokedGrant(grant)]);
+}
+
 /// Builds a rule on reading. A name that ends with a hyphen is a prefix.
 fn read_rule(permission: Permission, user: &str, name: &str) -> Acl {
     Acl {
