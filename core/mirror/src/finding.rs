@@ -33,6 +33,14 @@ pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 /// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
 pub const RESTORE_PENDING: &str = "gets its offsets from the deleted copy back once this copy has caught up";
 
+/// The start of the finding for the grants that the exclusion of another or a deleted mirror withholds.
+pub const EXCLUDED_BY_OTHER_MIRROR: &str =
+    "These ACLs are not copied, because another mirror of this source has excluded them";
+
+/// The two parts of the finding for a selected topic that a paused mirror has not created.
+pub(crate) const ONLY_AT_SOURCE: &str = "only the source has it";
+pub(crate) const COPY_PAUSED: &str = ", and the copy is paused.";
+
 /// The start of the text of [`nothing_to_copy`].
 pub const NOTHING_TO_COPY: &str = "There is nothing to copy";
 
@@ -228,6 +236,11 @@ impl MirrorFinding {
         let first = sentences.next();
         let text = String::from_iter(first.into_iter().chain(sentences.filter(is_applicable)));
         Self { text: text.trim_end().to_owned(), ..self }.after_promotion()
+    }
+
+    /// Whether this finding names selected topics that a paused mirror has not created.
+    pub(crate) fn is_missing_while_paused(&self) -> bool {
+        self.text.strip_prefix(ONLY_AT_SOURCE).is_some_and(|rest| rest.starts_with(COPY_PAUSED))
     }
 
     /// Whether this finding says that `group` still waits for its offsets from a deleted copy.

@@ -111,7 +111,8 @@ impl MirrorSelection {
     }
 
     /// Returns the findings that keep the mirror from catching up: a topic that `--topics` names literally cannot be
-    /// copied, or a selected topic is already writable and lacks records, or its name is taken here.
+    /// copied, or a selected topic is already writable and lacks records, or its name is taken here, or the mirror is
+    /// paused and has not created it.
     pub fn uncopied_topics(&self, status: &MirrorStatus) -> Vec<MirrorFinding> {
         let findings = status.findings();
         let is_selected = |name: &String| self.decide_topic(name, false) == TopicDecision::Copied;
@@ -123,10 +124,9 @@ impl MirrorSelection {
                 && !other_stages.iter().any(|it| it.topics.contains(name))
         };
         let is_obstacle = |it: &&MirrorFinding| {
+            let is_uncopied = it.is_missing_records() || it.is_name_taken() || it.is_missing_while_paused();
             it.verdict == FindingVerdict::Differs
-                && it.topics.iter().any(|name| {
-                    is_selected(name) && (it.is_missing_records() || it.is_name_taken() || is_missing(name))
-                })
+                && it.topics.iter().any(|name| is_selected(name) && (is_uncopied || is_missing(name)))
         };
         findings.iter().filter(is_obstacle).cloned().collect()
     }

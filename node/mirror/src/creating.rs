@@ -76,7 +76,7 @@ impl MirrorService {
             Ok((records, [notes, registry_notes].concat()))
         });
         notes.splice(0..0, planned.await?);
-        if catalog.topics.is_empty() {
+        if catalog.topics.is_empty() && image.mirrors().topics_of(name).next().is_none() {
             notes.push(
                 "No topic of the source matches yet, or the mirror's user may describe none.".to_owned(),
             );
@@ -90,7 +90,9 @@ impl MirrorService {
             (!removed.is_empty()).then(|| format!("These ACLs are removed here: {}.", removed.join(", "))),
         );
         let added = acls_only_in(&self.host.image(), &image);
-        if image.mirrors().get(name).is_some() && !added.is_empty() {
+        let is_first_attempt =
+            image.mirrors().get(name).is_none() && !image.mirrors().has_migrated_from(&mirror.cluster_id);
+        if !is_first_attempt && !added.is_empty() {
             notes.push(format!("These ACLs are added here: {}.", plan::format_name_list(&added)));
         }
         let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);

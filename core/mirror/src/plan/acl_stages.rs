@@ -7,7 +7,7 @@ use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin, revoked_grant};
 use crate::selection::{SELECT_ALL, matches_acl};
 use highwater_core::metadata::CopiedRule;
@@ -79,7 +79,7 @@ impl SyncDraft<'_> {
         }
         if !excluded.is_empty() {
             let sentence = format!(
-                "These ACLs are not copied, because another mirror of this source has excluded them: {}. \
+                "{EXCLUDED_BY_OTHER_MIRROR}: {}. \
                  `highwater acl allow` sets them here. Once the source has no mirror, `highwater mirror forget {}` \
                  ends the exclusion.",
                 format_name_list(&excluded),

@@ -7,9 +7,9 @@ use super::acl_stages::compile_exclusion;
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
-    DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, NAME_TAKEN,
-    RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, STANDBY_SUSPENDED,
-    merge_findings,
+    COPY_PAUSED, DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding,
+    NAME_TAKEN, ONLY_AT_SOURCE, RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING,
+    STANDBY_NOTE, STANDBY_SUSPENDED, merge_findings,
 };
 use crate::ownership::TargetTopics;
 use crate::saved_settings;
@@ -167,7 +167,7 @@ impl SyncDraft<'_> {
     /// Formats the message for the operator about a `difference` from the source that is not copied because the
     /// mirror or topic is paused. The message names the command that resumes copying.
     pub(super) fn paused_text(&self, difference: &str) -> String {
-        format!("{difference}, and the copy is paused. `highwater mirror resume {}` goes on.", self.name)
+        format!("{difference}{COPY_PAUSED} `highwater mirror resume {}` goes on.", self.name)
     }
 
     fn add_topic_finding(&mut self, verdict: FindingVerdict, topic: &str, text: impl Into<String>) {
@@ -218,7 +218,7 @@ impl SyncDraft<'_> {
             return self.add_topic_finding(
                 FindingVerdict::Differs,
                 &source.name,
-                self.paused_text("only the source has it"),
+                self.paused_text(ONLY_AT_SOURCE),
             );
         }
         let topic = CreatableTopic {

@@ -11,8 +11,8 @@ use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{
-    FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING, escalate_for_standby, format_findings,
-    nothing_to_copy,
+    EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING,
+    escalate_for_standby, format_findings, nothing_to_copy,
 };
 use highwater_mirror::message::{
     DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope, encode_client_settings,
@@ -172,6 +172,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let previous =
             known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
         let (mut mirror, options) = args.definition(known)?;
+        let ends_no_exclusion = !args.end_exclusion.is_empty() && options == known_options;
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {
@@ -196,6 +197,10 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
             MirrorControlRequest::Define { name, mirror, options: Box::new(options) }
         };
         let mut notes = controller::notes(controller::send(&client, &command).await?)?;
+        let inherited_exclusion = notes
+            .iter()
+            .find(|note| ends_no_exclusion && note.starts_with(EXCLUDED_BY_OTHER_MIRROR))
+            .cloned();
         if args.wait {
             // The wait ends with the outcome of each restore.
             notes.retain(|note| !note.contains(RESTORE_PENDING));
@@ -205,6 +210,11 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         let created = Created { mirror: view.name, source: view.source, topics, notes };
         output.print(&created, human)?;
+        if let Some(reason) = inherited_exclusion {
+            return Err(CliError::new(format!(
+                "--end-exclusion ends only this mirror's own exclusions\n  {reason}"
+            )));
+        }
         if args.wait {
             let reported = &created.notes[..created.notes.len().min(NOTES_MAX)];
             if is_new && created.topics.is_empty() {
