@@ -61,6 +61,7 @@ impl SyncDraft<'_> {
                     .opening_grant_finding(acl, source_acls, topics, access)
                     .or_else(|| self.regrant_finding(acl, source_acls, topics, access))
                     .or_else(|| self.broad_grant_finding(acl, source_acls, topics))
+                    .or_else(|| self.lockout_finding(acl, topics))
             {
                 self.findings.push(finding);
             } else if is_new_grant && self.is_unneeded_grant(acl, topics) {

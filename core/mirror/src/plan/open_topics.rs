@@ -1,9 +1,13 @@
-//! Finds the copies that `allow.everyone.if.no.acl.found` opens to everybody in the target.
+//! Handles a target with `allow.everyone.if.no.acl.found`, which opens every resource without ACLs to everybody. There, a
+//! resource's first grant locks all other users out, and the removal of its last one lets everybody in.
 
+use super::follow::SyncDraft;
+use super::format_name_list;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::{TargetTopics, TopicOrigin};
 use highwater_core::metadata::{MetadataImage, PlanContext};
-use highwater_core::security::{Authorizer, Resource};
+use highwater_core::security::{Acl, Authorizer, PatternType, Resource, ResourceType, WILDCARD};
 
 /// The topics that a mirror still copies, and that the target's authorizer lets everybody use.
 #[derive(Debug)]
@@ -37,8 +41,76 @@ impl OpenCopies {
         let sentence = format!(
             "This cluster has allow.everyone.if.no.acl.found=true, so everybody can use these topics without ACLs: {}. \
              {comparison}. `highwater acl allow` restricts a topic to the users that you name.",
-            super::format_name_list(&self.0)
+            format_name_list(&self.0)
         );
         MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(&self.0)
+    }
+}
+
+impl SyncDraft<'_> {
+    fn is_open_by_default(&self) -> bool {
+        Authorizer::from_config(self.context.static_config).is_some_and(|it| it.allow_if_no_acl())
+    }
+
+    /// Returns a finding if the new `grant` may lock out the clients of a promoted topic that has no ACLs. Their groups and
+    /// transactional ids are unknown, so any wildcard or prefix may cover them.
+    pub(super) fn lockout_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
+        if !self.is_open_by_default() {
+            return None;
+        }
+        let acls = &self.image().security().acls;
+        let mut open = topics.live_topics(self.image(), &self.mirror.cluster_id);
+        open.retain(|name| acls.for_resource(Resource::topic(name)).next().is_none());
+        let may_lock_out = match grant.resource_type {
+            ResourceType::Topic => {
+                open.retain(|name| grant.covers_name(name));
+                true
+            }
+            ResourceType::Group | ResourceType::TransactionalId => {
+                let is_on_pattern = |acl: &Acl| {
+                    acl.resource_type == grant.resource_type
+                        && acl.pattern == grant.pattern
+                        && acl.name == grant.name
+                };
+                let covers_many = grant.pattern != PatternType::Literal || grant.name == WILDCARD;
+                covers_many && !acls.iter().any(is_on_pattern)
+            }
+            _ => false,
+        };
+        (may_lock_out && !open.is_empty()).then(|| {
+            let sentence = format!(
+                "This ACL is not copied, because the clients of {} rely on allow.everyone.if.no.acl.found, and it could lock \
+                 them out: {grant}. Give those clients their own ACLs with `highwater acl allow`, and then set this one.",
+                format_name_list(&open)
+            );
+            MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+        })
+    }
+
+    /// Returns `removed` without the ACLs whose removal would open a topic that did not come from the source.
+    pub(super) fn withhold_last_acls(&mut self, removed: Vec<Acl>, topics: &TargetTopics) -> Vec<Acl> {
+        if !self.is_open_by_default() {
+            return removed;
+        }
+        let image = self.image().clone();
+        let acls = &image.security().acls;
+        let loses_all_acls =
+            |name: &&str| acls.for_resource(Resource::topic(name)).all(|acl| removed.contains(acl));
+        let mut admitted = Vec::new();
+        for acl in &removed {
+            let mut opened = topics.covered_by(acl, TopicOrigin::Unrelated);
+            opened.retain(loses_all_acls);
+            if opened.is_empty() || !acls.contains(acl) {
+                admitted.push(acl.clone());
+                continue;
+            }
+            let sentence = format!(
+                "This ACL no longer follows the source, and stays because everybody could use {} without it: {acl}. Give \
+                 those topics their own ACLs with `highwater acl allow`, or open them with `highwater acl remove`.",
+                format_name_list(&opened)
+            );
+            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
+        }
+        admitted
     }
 }

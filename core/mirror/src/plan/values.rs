@@ -215,6 +215,14 @@ impl SyncDraft<'_> {
         } else if may_be_in_use && target_value.is_some() {
             let command = alter_command(key, source_value);
             return self.findings.push(withheld_change_finding(&difference, &command, topics));
+        } else if may_be_in_use && topics.has_topic_in_use() && matches!(key.0, ValueOwner::Clients(_)) {
+            let sentence = format!(
+                "{difference}. A new quota could throttle the clients that have moved. To apply it, run `{}` here.",
+                alter_command(key, source_value)
+            );
+            return self
+                .findings
+                .push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
         } else if self.mirror.is_paused {
             (FindingVerdict::Differs, self.paused_text(&difference))
         } else {

@@ -142,6 +142,16 @@ fn copied_acls_follow_and_quotas_do_until_the_first_promotion() {
 }
 
 #[test]
+fn a_new_quota_is_not_copied_once_clients_have_moved() {
+    let default_user = QuotaEntity(vec![("user".to_owned(), None)]);
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    let quotas = [((default_user.clone(), "producer_byte_rate".to_owned()), 1.0)];
+    fixture.follow(&SourceCatalog { quotas: Some(quotas.into_iter().collect()), ..fixture.source.catalog() });
+    assert!(fixture.image.quota(&default_user).is_none());
+}
+
+#[test]
 fn creating_a_mirror_is_validated_and_idempotent() {
     let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
     let rejection = |name, mirror: Mirror| plan::create(&fixture.image, name, &mirror).unwrap_err().message;

@@ -177,3 +177,42 @@ fn a_mirror_without_acls_asks_about_the_grants_of_a_paused_mirror() {
         new.assert_output("mirror promote other", 1, "Another mirror copied this ACL");
     });
 }
+
+#[test]
+fn a_later_stage_does_not_lock_out_the_clients_of_an_open_topic() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create shop.orders shop.pay");
+        complete_stage(old, new, "shop.orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic shop. --group shop. --prefix");
+        start_stage(old, new, "shop.pay");
+        new.assert_output("mirror promote old", 1, "it could lock them out");
+        assert!(!new.run_ok("acl list").contains("shop."));
+    });
+}
+
+#[test]
+fn the_last_acl_of_an_own_topic_stays_in_an_open_cluster() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create shop.orders");
+        new.run_ok("topic create shop.staff");
+        old.run_ok("acl allow --user ANONYMOUS --operation read,describe-configs --topic shop. --prefix");
+        start_stage(old, new, "shop.orders");
+        old.run_ok("acl remove --user ANONYMOUS");
+        new.until("mirror status old", "everybody could use shop.staff without it");
+        assert!(new.run_ok("acl list").contains("shop."));
+    });
+}
+
+#[test]
+fn create_fails_if_a_pause_or_another_mirrors_exclusion_defeats_its_flags() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user legacy --operation read --group legacy");
+        complete_stage(old, new, "orders --exclude-acls legacy");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror create old --end-exclusion legacy", 1, "only this mirror's own exclusions");
+        new.run_ok("mirror pause old");
+        new.run_ok("topic delete refunds");
+        new.assert_output("mirror create old --topics ref* --wait", 1, "and the copy is paused");
+    });
+}
