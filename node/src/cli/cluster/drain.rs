@@ -195,7 +195,8 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
         permissions::check_alter_cluster(&client).await?;
-        if state::drained(&client, &[node]).await.is_empty() {
+        // A stopped node does not respond, and may well be drained.
+        if state::setting_with_timeout(&client, node, DRAINED).await.as_deref() == Some("false") {
             note(format!("node {node} was not drained; `highwater cluster nodes` shows the nodes that are"));
         }
         if mode.is_dry_run() {
