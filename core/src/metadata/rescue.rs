@@ -57,6 +57,8 @@ pub struct SurvivingNode<'a> {
     /// otherwise. The allocated producer ids are unknown in that case, so the clock supplies a safe lower bound
     /// for new ones.
     pub history_lost_at: Option<Timestamp>,
+    /// Whether the node's last registration has used another data directory, so that this one lacks its replicas.
+    pub has_new_directory: bool,
 }
 
 /// A partition's log on the surviving node's disk.
@@ -147,11 +149,13 @@ impl SurvivingNode<'_> {
     /// issued. The former ISR and ELR members form the new ELR.
     ///
     /// Lost voters stay eligible only if no other replica was in sync: an eligible replica that never returns
-    /// would prevent the survivor from leading after a power loss.
+    /// would prevent the survivor from leading after a power loss. A survivor on a new directory does not count as such a replica.
     fn without_leader(&self, state: &PartitionState) -> PartitionState {
         let is_complete = |id: &BrokerId| state.isr.contains(id) || state.elr.contains(id);
         let complete = state.replicas.iter().copied().filter(is_complete);
-        let (lost, surviving): (Vec<_>, Vec<_>) = complete.partition(|id| self.lost_voters.contains(id));
+        let is_lost =
+            |id: &BrokerId| self.lost_voters.contains(id) || (*id == self.id && self.has_new_directory);
+        let (lost, surviving): (Vec<_>, Vec<_>) = complete.partition(is_lost);
         let factor = self.jump_factor();
         PartitionState {
             isr: Vec::new(),
@@ -256,8 +260,14 @@ mod tests {
     }
 
     fn rescue(last_known: &MetadataImage, logs: &[LocalPartitionLog]) -> RescuedMetadata {
-        SurvivingNode { id: BrokerId(1), lost_voters: &ids(&[2, 3]), logs, history_lost_at: None }
-            .rescue(last_known)
+        SurvivingNode {
+            id: BrokerId(1),
+            lost_voters: &ids(&[2, 3]),
+            logs,
+            history_lost_at: None,
+            has_new_directory: false,
+        }
+        .rescue(last_known)
     }
 
     #[test]
@@ -282,6 +292,20 @@ mod tests {
         assert!(is_compared(
             &image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY }])
         ));
+    }
+
+    #[test]
+    fn a_survivor_on_a_new_directory_does_not_displace_the_lost_voters() {
+        let lost_voters = &ids(&[2, 3]);
+        let survivor = SurvivingNode {
+            id: BrokerId(1),
+            lost_voters,
+            logs: &[],
+            history_lost_at: None,
+            has_new_directory: true,
+        };
+        let image = survivor.rescue(&image_with_isrs(&[&[1, 2, 3]])).image;
+        assert_eq!(image.partition(topic_partition(ORDERS, 0)).unwrap().elr, ids(&[1, 2, 3]));
     }
 
     #[test]

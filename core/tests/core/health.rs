@@ -149,8 +149,13 @@ fn a_rack_with_two_voters_or_two_replicas_is_a_risk() {
 fn a_recovered_quorum_names_the_former_voters_that_it_waits_for() {
     let mut cluster = Cluster::new("-----", &[3]);
     let lost_voters = ids(&[1, 2]);
-    let survivor =
-        SurvivingNode { id: BrokerId(3), lost_voters: &lost_voters, logs: &[], history_lost_at: None };
+    let survivor = SurvivingNode {
+        id: BrokerId(3),
+        lost_voters: &lost_voters,
+        logs: &[],
+        history_lost_at: None,
+        has_new_directory: false,
+    };
     cluster.image = survivor.rescue(&cluster.image).image;
     cluster.expect(&[("node 3", QuorumLost, VotesReserved(lost_voters))]);
 }

@@ -70,6 +70,8 @@ pub struct RescuePlan {
     pub rescued: RescuedMetadata,
     /// Whether no recovery is needed, because the node is already the only voter and its metadata are intact and the newest.
     pub is_unnecessary: bool,
+    /// See [`SurvivingNode::has_new_directory`].
+    pub has_new_directory: bool,
     snapshot: SnapshotId,
     lineage: Lineage,
     voters: VoterSet,
@@ -156,7 +158,10 @@ impl RescuePlan {
         let mut other_voters = summarize(data_dir, &salvaged, id).voters;
         other_voters.retain(|voter| *voter != id);
         let history_lost_at = has_no_metadata.then_some(now);
-        let survivor = SurvivingNode { id, lost_voters: &other_voters, logs: &logs, history_lost_at };
+        let has_new_directory =
+            salvaged.image.broker(id).is_some_and(|it| it.directory_id != data_dir.directory_id().0);
+        let survivor =
+            SurvivingNode { id, lost_voters: &other_voters, logs: &logs, history_lost_at, has_new_directory };
         let epoch = recovery_epoch(salvaged.last_epoch.max(vote.vote.epoch), id);
         let epoch = epoch.ok_or(RescueError::NoEpochLeft)?;
         let rescued = survivor.rescue(&salvaged.image);
@@ -171,6 +176,7 @@ impl RescuePlan {
             known_end,
             changed_at,
             is_unnecessary: is_sole && is_local_usable,
+            has_new_directory,
             snapshot,
             lineage: salvaged.lineage.recovered(committed, snapshot),
             voters: VoterSet::new([(id, as_voter(&salvaged, me))]),

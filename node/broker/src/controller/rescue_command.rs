@@ -150,6 +150,8 @@ pub struct RescueReport {
     pub changed_at: Option<Timestamp>,
     /// See [`RescuePlan::damaged`].
     pub damaged: Option<PathBuf>,
+    /// See [`RescuePlan::has_new_directory`].
+    pub has_new_directory: bool,
     pub newer: Option<NewerMetadata>,
     pub other_nodes: Vec<OtherNode>,
     pub other_voters: Vec<BrokerId>,
@@ -316,6 +318,7 @@ impl RescueReport {
             metadata_end: plan.known_end,
             changed_at: plan.changed_at,
             damaged: plan.damaged.clone(),
+            has_new_directory: plan.has_new_directory,
             newer: None,
             other_nodes: Vec::new(),
             other_voters: plan.other_voters.clone(),

@@ -75,6 +75,8 @@ struct Recovery {
     last_change: Option<String>,
     /// The damaged metadata file; `null` if the metadata are intact.
     damaged: Option<String>,
+    /// Whether this directory has replaced the one that had the node's replicas.
+    new_directory: bool,
     /// The metadata of a running node from which the recovery starts; `null` if no node has sent newer ones.
     newer_metadata: Option<NewerMetadataView>,
     other_nodes: Vec<OtherNodeView>,
@@ -206,6 +208,7 @@ impl Recovery {
             executed: report.is_executed,
             metadata_end_offset: report.metadata_end.0,
             last_change: report.changed_at.map(datetime::format),
+            new_directory: report.has_new_directory,
             damaged: report.damaged.map(|path| path.display().to_string()),
             newer_metadata: report.newer.map(|newer| NewerMetadataView {
                 node: newer.node.0,
@@ -289,6 +292,9 @@ fn human(recovery: &Recovery) -> String {
     let _ = writeln!(out, "; topics: {topics}");
     if let Some(damaged) = &recovery.damaged {
         let _ = writeln!(out, "its metadata are damaged: {damaged}");
+    }
+    if recovery.new_directory {
+        out.push_str("this data directory is new, and lacks the node's records: at the same offset, prefer a node with its old disk\n");
     }
     if !recovery.other_nodes.is_empty() {
         out.push_str("\nOther nodes:\n");
