@@ -27,6 +27,8 @@ const OFFSET_JUMP: i64 = 1 << 32;
 /// lost, before multiplication by `jump_factor`. The jump skips all epochs that the lost quorum may have
 /// issued.
 const LEADER_EPOCH_JUMP: i32 = 10_000;
+/// Exceeds the largest jump of a leader epoch in one quorum recovery, with the elections around it.
+const RECOVERY_JUMP_LIMIT: i32 = 8 * LEADER_EPOCH_JUMP;
 /// The amount by which each partition epoch jumps when one node restarts the quorum after a majority of voters
 /// is lost, before multiplication by `jump_factor`. It exceeds the jump of the leader epoch because every
 /// election also increments the partition epoch.
@@ -38,8 +40,15 @@ const PRODUCER_ID_JUMP: i64 = 1 << 24;
 
 /// Whether two leader epochs of a partition are so far apart that a quorum recovery, or another rebuild of the
 /// partition's metadata, lies between them.
-pub(crate) const fn is_leader_epoch_jump(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
+pub const fn is_leader_epoch_jump(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
     newer.0.saturating_sub(older.0) >= LEADER_EPOCH_JUMP / 2
+}
+
+/// Whether a quorum recovery or an adoption of strays lies between a log's last epoch and its partition's. The log may then
+/// lack records that were committed earlier. Restores and promotions jump further, and adjust the groups' offsets themselves.
+pub const fn is_log_recovered(log_epoch: LeaderEpoch, leader_epoch: LeaderEpoch) -> bool {
+    is_leader_epoch_jump(log_epoch, leader_epoch)
+        && leader_epoch.0.saturating_sub(log_epoch.0) < RECOVERY_JUMP_LIMIT
 }
 
 /// The node that starts a new metadata quorum after a majority of the voters is lost.
@@ -280,6 +289,20 @@ mod tests {
     }
 
     #[test]
+    fn a_survivor_on_a_new_directory_does_not_displace_the_lost_voters() {
+        let lost_voters = &ids(&[2, 3]);
+        let survivor = SurvivingNode {
+            id: BrokerId(1),
+            lost_voters,
+            logs: &[],
+            history_lost_at: None,
+            has_new_directory: true,
+        };
+        let image = survivor.rescue(&image_with_isrs(&[&[1, 2, 3]])).image;
+        assert_eq!(image.partition(topic_partition(ORDERS, 0)).unwrap().elr, ids(&[1, 2, 3]));
+    }
+
+    #[test]
     fn every_eligible_log_is_compared_if_the_metadata_level_allows_it() {
         let is_compared = |image: &MetadataImage| {
             let rescued = rescue(image, &[]).image;
@@ -292,20 +315,6 @@ mod tests {
         assert!(is_compared(
             &image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY }])
         ));
-    }
-
-    #[test]
-    fn a_survivor_on_a_new_directory_does_not_displace_the_lost_voters() {
-        let lost_voters = &ids(&[2, 3]);
-        let survivor = SurvivingNode {
-            id: BrokerId(1),
-            lost_voters,
-            logs: &[],
-            history_lost_at: None,
-            has_new_directory: true,
-        };
-        let image = survivor.rescue(&image_with_isrs(&[&[1, 2, 3]])).image;
-        assert_eq!(image.partition(topic_partition(ORDERS, 0)).unwrap().elr, ids(&[1, 2, 3]));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::{align_right, bytes, count, note, table, text};
 use highwater_core::cluster_control::ControlOperation;
-use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_core::health::{DescribeNodeHealth, FindingKind, NodeFinding};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::metadata::is_internal;
@@ -204,7 +204,8 @@ impl StraysArgs {
         let are_all_selected = topics.len() == topic_count && !has_hidden_logs;
         // A coordinator sends no marker to a topic that does not exist. The topic's open transactions would then
         // take the outcome of their producers' next ones.
-        topics.sort_by_key(is_transaction_log);
+        // The groups' offsets come first, so that each adopted log can lower those beyond its end.
+        topics.sort_by_key(|topic| (is_transaction_log(topic), !has_group_offsets(topic)));
         for topic in topics {
             let are_others_done = are_all_selected && report.errors.is_empty();
             let is_premature = is_transaction_log(&topic) && !are_others_done && !self.allow_incomplete;
@@ -443,6 +444,10 @@ async fn check_partitions_have_leaders(client: &Client, topics: &[StrayTopic]) -
 
 fn is_transaction_log(topic: &StrayTopic) -> bool {
     topic.name.as_deref() == Some(TRANSACTIONS_TOPIC)
+}
+
+fn has_group_offsets(topic: &StrayTopic) -> bool {
+    matches!(topic.name.as_deref(), Some(OFFSETS_TOPIC | SHARE_STATE_TOPIC))
 }
 
 /// Fails if `node` has stray logs, which no reassignment moves. The node's findings also count the logs of topics

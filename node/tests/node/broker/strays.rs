@@ -1,6 +1,7 @@
 //! The refusals of `highwater cluster strays` and `decommission` that protect stray logs.
 
 use super::harness::{Serve, TEST_TIMEOUT};
+use super::lost_quorum::write;
 use super::quorum::{run_ok, try_run, wait_for_output};
 use crate::retry::Retry;
 use std::path::Path;
@@ -103,4 +104,28 @@ fn an_ambiguous_name_does_not_keep_other_topics_from_being_adopted() {
     assert!(error.contains("several topics were named gone"), "{error}");
     let topics = run_ok(&broker, &["topic", "list"]);
     assert!(topics.contains("orders") && !topics.contains("gone"), "{topics}");
+}
+
+#[test]
+fn an_adoption_lowers_the_offsets_beyond_a_shorter_log() {
+    let root = tempfile::tempdir().expect("a directory");
+    let [old, new] = ["old", "new"].map(|name| root.path().join(name));
+    let serve = |dir: &Path| Serve::at(dir).set("offsets.topic.num.partitions=1");
+    serve(&new).start().stop_cleanly();
+    let broker = serve(&old).start();
+    run_ok(&broker, &["topic", "create", "Orders", "--partitions", "1"]);
+    write(&broker, "Orders", "kept");
+    broker.stop_cleanly();
+    crate::directories::copy_directory(&old.join("Orders-0"), &new.join("Orders-0"));
+    let broker = serve(&old).start();
+    write(&broker, "Orders", "lost");
+    run_ok(&broker, &["group", "reset-offsets", "readers", "--topic", "Orders", "--to-latest", "--execute"]);
+    broker.stop_cleanly();
+    std::fs::rename(old.join("__consumer_offsets-0"), new.join("__consumer_offsets-0"))
+        .expect("the log exists");
+
+    let broker = serve(&new).start();
+    run_ok(&broker, &["cluster", "strays", "adopt", "--all", "--execute"]);
+    write(&broker, "Orders", "new");
+    wait_for_output(&broker, &["group", "describe", "readers"], |output| output.contains("1 record behind"));
 }

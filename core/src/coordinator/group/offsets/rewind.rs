@@ -12,7 +12,8 @@ use crate::ids::{LeaderEpoch, Offset, Token, TopicId, TopicPartition};
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
-/// A log whose replica has become the leader for the first time after a power loss or an unclean election.
+/// A log whose replica has become the leader for the first time after a power loss, an unclean election, a quorum
+/// recovery or an adoption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumedLog {
     pub partition: TopicPartition,

@@ -1,5 +1,5 @@
-//! Reports to the group and share coordinators where logs resume after an unclean election, and non-durable logs after
-//! a power loss, so that the coordinators lower the offsets which refer to lost records ([`ResumedLog`]).
+//! Reports to the group and share coordinators where logs resume after an unclean election, a quorum recovery or an adoption,
+//! and non-durable logs after a power loss, so that the coordinators lower the offsets which refer to lost records ([`ResumedLog`]).
 
 mod file;
 
@@ -15,7 +15,8 @@ use highwater_core::coordinator::group::requests::RewindOffsets;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::coordinator::share_state::requests::RewindShareState;
-use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
+use highwater_core::ids::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use highwater_core::metadata::rescue::{is_leader_epoch_jump, is_log_recovered};
 use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -186,7 +187,10 @@ impl OffsetRewinder {
         // A mirror copies the lost records again, at their original offsets.
         let can_reuse_offsets = is_leader && image.mirrors().role_of(id.topic_id).is_none();
         let unclean_epoch = if can_reuse_offsets { image.unclean_epoch(id) } else { None };
-        if !returns_after_power_loss && unclean_epoch.is_none() {
+        let may_be_recovered = can_reuse_offsets
+            && image.supports_redundancy()
+            && is_leader_epoch_jump(LeaderEpoch::NONE, assigned.leader_epoch);
+        if !returns_after_power_loss && unclean_epoch.is_none() && !may_be_recovered {
             return;
         }
         let inspected =
@@ -194,7 +198,8 @@ impl OffsetRewinder {
         let Ok((end, last_epoch)) = inspected else { return };
         // The elected node may have missed the election's own epoch, or failed before it led.
         let follows_unclean_election = unclean_epoch.is_some_and(|epoch| last_epoch < epoch);
-        if !returns_after_power_loss && !follows_unclean_election {
+        let follows_recovery = may_be_recovered && is_log_recovered(last_epoch, assigned.leader_epoch);
+        if !returns_after_power_loss && !follows_unclean_election && !follows_recovery {
             return;
         }
         let resumed_at = self.shell.clock.now().wall;
