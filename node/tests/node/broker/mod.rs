@@ -45,6 +45,7 @@ mod quotas;
 mod record_reader;
 mod recovery;
 mod redrives;
+mod removed_directories;
 mod request_ordering;
 mod requests;
 mod retention;
