@@ -448,6 +448,15 @@ impl SyncDraft<'_> {
             && Authorizer::from_config(self.context.static_config).is_some()
     }
 
+    /// Whether `acl` is an effective grant on a promoted topic.
+    fn opens_promoted_topic(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+        let promoted = topics.live_topics(self.image(), &self.mirror.cluster_id);
+        acl.permission == Permission::Allow
+            && acl.resource_type == ResourceType::Topic
+            && promoted.iter().any(|name| acl.covers_name(name))
+            && Authorizer::from_config(self.context.static_config).is_some()
+    }
+
     /// Reports the source's grants that do not follow it: released ones, and copied ones with `--no-acls`.
     pub(super) fn report_leftover_grants(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
         let mirrors = self.image().mirrors();
@@ -477,7 +486,9 @@ impl SyncDraft<'_> {
                 }
                 _ => continue,
             };
-            if self.needs_decision(acl, topics) {
+            let is_revoked_in_earlier_stage =
+                catalog.acls.is_some() && self.opens_promoted_topic(acl, topics);
+            if self.needs_decision(acl, topics) || is_revoked_in_earlier_stage {
                 let origin = match rule {
                     CopiedRule::ReleasedAcl(_) => "Both clusters had",
                     _ if self.inherited_rules.contains(rule) => "An earlier mirror copied",

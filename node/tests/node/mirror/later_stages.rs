@@ -216,3 +216,17 @@ fn create_fails_if_a_pause_or_another_mirrors_exclusion_defeats_its_flags() {
         new.assert_output("mirror create old --topics ref* --wait", 1, "and the copy is paused");
     });
 }
+
+#[test]
+fn a_later_stage_asks_about_a_revoked_grant_that_both_clusters_had_on_a_promoted_topic() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        for cluster in [old, new] {
+            cluster.run_ok("acl allow --user ANONYMOUS --user leaver --operation all --topic orders");
+        }
+        complete_stage(old, new, "orders");
+        old.run_ok("acl remove --user leaver");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 1, "Both clusters had this ACL");
+    });
+}
