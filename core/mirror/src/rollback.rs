@@ -298,9 +298,11 @@ pub fn save_target_offsets(
     groups: &SortedMap<String, MirroredGroupStatus>,
     now: Timestamp,
 ) -> Vec<Record> {
-    // An earlier attempt may have saved offsets, and then failed to delete the topic.
+    // An earlier attempt may have saved offsets, and then failed to delete the topic. A group that has returned to the source
+    // keeps its entry, because it may not have reached its offsets from an older copy yet.
     let outdated = image.mirrors().history().all_offsets().filter(|(key, saved)| {
         key.origin != CommitOrigin::Source
+            && saved.state != SavedOffsetsState::GroupReturned
             && topics.contains(&saved.copy_id)
             && image.topic_by_id(saved.copy_id).is_some()
     });

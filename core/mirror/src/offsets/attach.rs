@@ -8,6 +8,7 @@ use crate::plan::mirrored_topics;
 use crate::rollback::had_source_offsets;
 use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use crate::selection::selection_of;
+use highwater_core::coordinator::group::REMOVED_OFFSET;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{MirrorRecord, OffsetConflict, Record};
 
@@ -89,7 +90,10 @@ impl<'a> TargetOffsets<'a> {
         }
         let reason = match (
             self.groups.get(id),
-            offsets.iter().find(|(partition, ..)| self.common_end(*partition).is_none()),
+            // A partition that was added after the promotion has no common end, and only loses its offset.
+            offsets.iter().find(|(partition, offset, _)| {
+                *offset != REMOVED_OFFSET && self.common_end(*partition).is_none()
+            }),
         ) {
             _ if offsets.is_empty() => None,
             (Some(target_group), _) if target_group.has_members => {

@@ -296,3 +296,33 @@ fn a_new_wildcard_grant_does_not_undo_a_revocation_in_a_promoted_topic() {
         assert!(!new.run_ok("acl list").contains("intern"));
     });
 }
+
+#[test]
+fn a_second_rollback_keeps_the_decision_about_a_group_that_has_returned() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 8);
+        new.run_ok("mirror verify old");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        commit(old, 4);
+        for _ in 0..2 {
+            new.mirror(old);
+            new.assert_output("mirror promote old --dry-run", 1, "They were 8");
+            new.run_ok("mirror delete old --delete-topics --execute");
+        }
+    });
+}
+
+#[test]
+fn attach_works_in_a_promoted_topic_that_has_gained_a_partition() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.run_ok("topic alter orders --partitions 2");
+        new.run_ok("group reset-offsets billing --topic orders --to-latest --execute");
+        new.run_ok("mirror attach old billing --topic orders --execute");
+        assert_eq!(committed(new), 2);
+    });
+}
