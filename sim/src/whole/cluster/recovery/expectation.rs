@@ -103,15 +103,21 @@ impl Survivor {
     }
 
     /// Returns the replicas that may lead a partition after the recovery: the complete ones, but lost voters only
-    /// if no other replica is complete.
+    /// if no other replica is complete. A survivor on a new directory counts as lost.
     fn eligible_replicas(&self, state: &PartitionState) -> Vec<BrokerId> {
-        let lost = self.other_voters();
+        let mut lost = self.other_voters();
+        lost.extend(self.has_new_directory().then_some(self.id));
         let mut eligible = state.replicas.clone();
         eligible.retain(|id| state.isr.contains(id) || state.elr.contains(id));
         if eligible.iter().any(|id| !lost.contains(id)) {
             eligible.retain(|id| !lost.contains(id));
         }
         eligible
+    }
+
+    fn has_new_directory(&self) -> bool {
+        let registration = self.metadata.image.broker(self.id);
+        registration.is_some_and(|it| it.directory_id != self.data_dir.directory_id.0)
     }
 
     pub(super) fn check_report(&self, report: &RescueReport, is_executed: bool) -> Result<(), Mismatch> {
@@ -139,6 +145,7 @@ impl Survivor {
             newer: report.newer,
             other_nodes: report.other_nodes.clone(),
             damaged: report.damaged.clone(),
+            has_new_directory: self.has_new_directory(),
             other_voters: self.other_voters(),
             topic_count: topics.len(),
             rebuilt_topics: by_name
