@@ -6,13 +6,42 @@ use highwater_client::ClientError;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::{BrokerId, LeaderEpoch};
 use highwater_core::metadata::strays::{StrayLog, StrayTopic};
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+
+/// Fails if a topic with the name of one of `topics` exists, but is another topic or lacks a partition that has records. The
+/// stray logs then look like spare copies, but may be the only ones.
+pub(super) async fn check_none_is_replaced(client: &Client, topics: &[StrayTopic]) -> Result<(), CliError> {
+    let partitions = state::partitions(client).await?;
+    let existing = SortedSet::from_iter(partitions.iter().map(|it| (it.topic.as_str(), it.index)));
+    let mut replaced = Vec::new();
+    for topic in topics {
+        let Some(name) = topic.name.as_deref().filter(|name| existing.contains(&(*name, 0))) else {
+            continue;
+        };
+        let failed = |error| CliError::call(format!("nothing is deleted: {name} cannot be compared"), &error);
+        let is_same_topic = client.topic(name).await.map_err(failed)?.id.0 == topic.id.0;
+        let has_partition =
+            |log: &StrayLog| is_same_topic && existing.contains(&(name, log.id.partition.partition.0));
+        if topic.logs.iter().any(|(_, log)| log.start < log.end && !has_partition(log)) {
+            replaced.push(format!("{name} (id {})", topic.id));
+        }
+    }
+    if replaced.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "nothing is deleted, because the current topic of the same name has another id or fewer partitions, and has none \
+         of these records: {}\n  keep them with `highwater cluster strays adopt ID`, which takes --as NEW for another \
+         name, or add --force",
+        format_name_list(&replaced)
+    )))
+}
 
 /// Fails if a log of `topics` continues beyond the offset at which its last leader epoch ends in the partition's leader.
 pub(super) async fn check_none_is_longer(client: &Client, topics: &[StrayTopic]) -> Result<(), CliError> {

@@ -130,7 +130,8 @@ pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
             (StrayAction::List, _) => {
                 note(
                     "`highwater cluster strays adopt` or `delete` resolves these logs. If a log's partition still \
-                     exists, save its records with `highwater log dump --records DIRECTORY` instead of adopting it. If that \
+                     exists, save its records with `highwater log dump --records DIRECTORY` instead of adopting it, unless it belongs to an earlier topic of that name, \
+                     which `adopt --as NEW` keeps. If that \
                      partition has no leader, see \"Use the log of a former replica\" in docs/lost-metadata.md",
                 );
             }
@@ -198,6 +199,7 @@ impl StraysArgs {
         if self.action == StrayAction::Delete && !topics.is_empty() {
             check_partitions_have_leaders(client, &topics).await?;
             if !self.force {
+                super::stray_records::check_none_is_replaced(client, &topics).await?;
                 super::stray_records::check_none_is_longer(client, &topics).await?;
             }
         }

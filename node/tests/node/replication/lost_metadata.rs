@@ -63,7 +63,8 @@ fn topics_return_from_their_longest_logs_after_all_metadata_are_lost() {
     cluster.run(&["topic", "create", "reused", "--replication-factor", "2"], "");
     Retry::within(TEST_TIMEOUT).run(|| ensure(count() == 6, || format!("{:?}", strays(""))));
 
-    strays("delete --all").unwrap();
+    strays("delete --all --force").unwrap();
+    assert!(strays("delete reused --execute").unwrap_err().contains("has another id"));
     strays("adopt orders").unwrap();
     assert!(strays("delete --execute").unwrap_err().contains("name the topics"));
     assert!(strays("adopt reused --execute").unwrap_err().contains("--as"));
