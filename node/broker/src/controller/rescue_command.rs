@@ -50,7 +50,8 @@ pub enum RescueCommandError {
     /// Other voters may still run. A recovered quorum would supersede theirs, and the cluster would return to
     /// this node's metadata.
     #[error(
-        "the quorum may not be lost: {}. If most voters can run, start them instead. If not, stop all that still run, and \
+        "the quorum may not be lost: {}. If this node has reported that the controllers lack its metadata, stop them all, \
+         and repeat this command here, whatever their offsets. Otherwise, if most voters can run, start them instead. If not, stop all that still run, and \
          recover from the one that knows most. If other programs have these addresses now, add --execute --force",
         describe(.0)
     )]

@@ -365,7 +365,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
     note(format!(
-        "node {node} is stopped, so its disk was not checked. It may have the only copies of records: in directories named \
+        "node {node} joins the cluster again if it starts, so disable its service. It is stopped, so its disk was not checked. It may have the only copies of records: in directories named \
          *-stray, and in the log of any partition that has had an unclean election since the node stopped. `highwater log \
          dump DIRECTORY` reads them"
     ));
