@@ -238,6 +238,7 @@ async fn protect_moved_consumer(session: &mut OperatorSession) -> Checked {
 
 async fn protect_promoted_topic(session: &mut OperatorSession) -> Checked {
     add_copied(session, allow(Read, FIRST, "hal")).await?;
+    add_copied(session, allow(Read, GROUP, "hal")).await?;
     session.promote(&[FIRST.1]).await?;
     let grant = [allow(Describe, FIRST, "erin")];
     session.remove_acls(Source, &grant).await?;
@@ -274,8 +275,9 @@ async fn continue_with_second_mirror(session: &mut OperatorSession) -> Checked {
     session.findings.expect(Note, format!("stays for the applications here: {revoked}."));
     session.findings.expect(Note, format!("copied ACL denies writes here, too: {denial}."));
 
+    try_withheld(session, allow(Read, GROUP, "ivy"), Note, "while no topic of this source is being copied")
+        .await?;
     let grant = allow(Read, GROUP, "hal");
-    add_copied(session, grant.clone()).await?;
     session.findings.expect(Note, format!("stays for the applications here: {grant}."));
     session.remove_acls(Source, &[grant]).await?;
     session.verify().await.map(drop)

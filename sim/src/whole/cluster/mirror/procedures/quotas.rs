@@ -103,6 +103,7 @@ impl ValueModel {
             _ if self.target != self.copied => Some((Excluded, "What is set here wins")),
             CopyMode::Paused => Some((Differs, "the copy is paused")),
             CopyMode::AddOnly if self.target.is_some() => Some((Note, "the mirror only adds")),
+            CopyMode::AddOnly if matches!(self.key, ValueKey::Quota(..)) => Some((Note, "could throttle")),
             _ => {
                 self.target = self.source;
                 self.copied = self.source;
@@ -143,10 +144,14 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     change_at_random(session, &mut values, CopyMode::Excluding).await?;
     session.options.excluded_settings.clear();
     session.define().await?;
+    let mut copied = user_quota("u3", "producer_byte_rate");
+    copied.set(session, Source, Some(5)).await?;
+    values.push(copied);
     verify(session, &mut values, CopyMode::Following).await?;
+    let copied = values.pop().expect("it was just added");
     session.promote(&[TOPIC]).await?;
     change_at_random(session, &mut values, CopyMode::AddOnly).await?;
-    continue_with_second_mirror(session, values).await
+    continue_with_second_mirror(session, copied).await
 }
 
 /// The mirror reports a setting that is invalid in the target, and a dead-letter topic that is not writable.
@@ -209,12 +214,7 @@ async fn verify(session: &mut OperatorSession, values: &mut [ValueModel], mode: 
 }
 
 /// A second mirror of the same source does not restore a quota that the operator has removed in the target.
-async fn continue_with_second_mirror(session: &mut OperatorSession, mut values: Vec<ValueModel>) -> Checked {
-    let mut removed = user_quota("u3", "producer_byte_rate");
-    removed.set(session, Source, Some(5)).await?;
-    values.push(removed);
-    verify(session, &mut values, CopyMode::AddOnly).await?;
-    let mut removed = values.pop().expect("it was just added");
+async fn continue_with_second_mirror(session: &mut OperatorSession, mut removed: ValueModel) -> Checked {
     removed.set(session, Target, None).await?;
 
     session.select_mirror("quota2");
