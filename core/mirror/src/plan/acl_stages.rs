@@ -331,7 +331,11 @@ impl SyncDraft<'_> {
                 return true;
             }
             let is_revoked = acl.permission == Permission::Allow && !excluded.contains(acl);
-            if is_revoked && topics.covers_copy_without_promoted_topic(self.image(), acl) {
+            let is_replaceable = || {
+                topics.covers_copy_without_promoted_topic(self.image(), acl)
+                    || self.narrow_grant(acl, topics).is_some()
+            };
+            if is_revoked && is_replaceable() {
                 return true;
             }
             let finding = if is_excluded && !is_revoked {

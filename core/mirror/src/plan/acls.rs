@@ -9,6 +9,7 @@
 
 use super::acl_access::AccessComparison;
 use super::acl_guard::AclGuard;
+use super::acl_narrowing::opens_several_stages;
 use super::acl_overlap::shares_user;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
@@ -94,11 +95,10 @@ fn is_standby_denial(denial: &Acl, topics: &TargetTopics) -> bool {
 }
 
 /// Whether a revoked grant can be limited to reading or writing copies without affecting a promoted topic.
-/// A shared permission to write needs a decision: its producer may have moved already, or lost its access.
 fn can_narrow(acl: &Acl, topics: &TargetTopics) -> bool {
     match topics.owner(acl) {
         AclOwner::Source => true,
-        AclOwner::Shared => acl.resource_type == ResourceType::Topic && acl.operation == Operation::Read,
+        AclOwner::Shared => opens_several_stages(acl, topics),
         AclOwner::Target => false,
     }
 }
@@ -169,6 +169,7 @@ impl SyncDraft<'_> {
             self.adopt_acls(source_acls, topics);
         } else {
             desired.extend(self.retained_grants(source_acls, excluded, topics, &consumers));
+            desired.extend(self.narrowed_grants(&desired, excluded, topics));
         }
         let exists_in_target = |acl: &Acl| image.security().acls.contains(acl);
         // Excluding a deny ACL must not silently widen any user's permissions.

@@ -3,6 +3,7 @@
 
 mod acl_access;
 mod acl_guard;
+mod acl_narrowing;
 mod acl_overlap;
 mod acl_stages;
 mod acls;

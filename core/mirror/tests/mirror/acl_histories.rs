@@ -444,7 +444,10 @@ fn a_declared_standby_applies_withheld_changes_and_follows_unless_a_topic_is_in_
         standby.image = standby.image.replayed(&[Record::RemoveTopic { id }]);
         standby.follow(MIRROR_NAME);
         let acls = &standby.image.security().acls;
-        assert!(acls.contains(&grant) && !acls.contains(&denial), "{}", standby.describe());
+        // The new copy of a1 narrows a grant that would let the user read it.
+        let kept =
+            if operation == All { Acl { name: "b1".to_owned(), ..grant.clone() } } else { grant.clone() };
+        assert_eq!(format_acls(acls), kept.to_string(), "{}", standby.describe());
         let id = standby.image.topic("b1").unwrap().id;
         standby.image = standby.image.replayed(&[Record::RemoveTopic { id }]);
         standby.check_same_acls();

@@ -77,8 +77,32 @@ fn revocations_spare_only_the_promoted_topic_even_while_it_is_recreated() {
 }
 
 #[test]
-fn a_revoked_grant_for_both_stages_needs_a_decision() {
-    let findings = check_later_stage(&mut completed_stage(&[grant("*")]), &[], &[grant("*")]);
+fn a_revoked_grant_for_both_stages_shrinks_to_the_promoted_topic() {
+    for operation in [Operation::Read, Operation::Delete, Operation::All] {
+        let [wide, narrow] = ["*", TOPIC].map(|name| Acl { operation, ..grant(name) });
+        let findings = check_later_stage(&mut completed_stage(&[wide]), &[], &[narrow]);
+        assert!(findings.contains("--accept acls"), "{findings}");
+    }
+}
+
+#[test]
+fn the_producer_of_a_copy_can_still_move_after_a_grant_for_both_stages_is_revoked() {
+    let [all, write] = [Operation::All, Operation::Write].map(|operation| Acl { operation, ..grant("*") });
+    let on_promoted = Acl { operation: Operation::All, ..grant(TOPIC) };
+    for (revoked, kept) in [(write.clone(), vec![write.clone()]), (all, vec![write, on_promoted])] {
+        let acls = [revoked];
+        let mut fixture = completed_stage(&acls);
+        check_later_stage(&mut fixture, &acls, &acls);
+        let findings = check_later_stage(&mut fixture, &[], &kept);
+        assert!(findings.contains("still copied. Otherwise `promote` needs --accept acls"), "{findings}");
+    }
+}
+
+#[test]
+fn a_revoked_grant_for_both_stages_stays_if_an_operator_has_deleted_its_replacement() {
+    let mut fixture = completed_stage(&[grant("*"), grant(TOPIC)]);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(grant(TOPIC), false))]);
+    let findings = check_later_stage(&mut fixture, &[], &[grant("*")]);
     assert!(findings.contains("still copied. Otherwise `promote` needs --accept acls"), "{findings}");
 }
 

@@ -7,7 +7,7 @@ use super::Checked;
 use super::acls::{add_copied, try_withheld};
 use super::rollback::expect_restored;
 use super::session::OperatorSession;
-use highwater_core::security::Operation::{Describe, Read};
+use highwater_core::security::Operation::{Describe, Read, Write};
 use highwater_core::security::{Acl, Permission, Resource};
 use highwater_mirror::finding::FindingVerdict::{Excluded, Note};
 use highwater_mirror::message::MirrorControlRequest;
@@ -17,9 +17,9 @@ const FIRST: Resource<'_> = Resource::topic("step-a");
 const SECOND: Resource<'_> = Resource::topic("step-b");
 const BOTH_TOPICS: Resource<'_> = Resource::topic("step-*");
 
-/// Returns the grants that the clients of both stages may need.
+/// Returns grants that the clients of both stages may need, and that the mirror does not narrow.
 fn shared_grants() -> [Acl; 2] {
-    [allow(Describe, BOTH_TOPICS, "carol"), allow(Describe, Resource::CLUSTER, "dave")]
+    [allow(Write, BOTH_TOPICS, "carol"), allow(Describe, Resource::CLUSTER, "dave")]
 }
 
 pub(super) async fn run(session: &mut OperatorSession) -> Checked {
@@ -32,6 +32,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     refuse_to_forget(session).await?;
     stop_copying_acls(session).await?;
     revoke_trial_consumer(session).await?;
+    narrow_shared_grant(session).await?;
     revoke_shared_grants(session).await?;
     release_shared_grants(session).await?;
     forget_deleted_promotion(session).await
@@ -125,9 +126,23 @@ async fn revoke_trial_consumer(session: &mut OperatorSession) -> Checked {
     session.verify().await.map(drop)
 }
 
+/// Promotes the first topic. A revoked grant to read both topics then stays only for that one.
+async fn narrow_shared_grant(session: &mut OperatorSession) -> Checked {
+    let [wide, narrow] = [BOTH_TOPICS, FIRST].map(|topics| allow(Read, topics, "kim"));
+    add_copied(session, wide.clone()).await?;
+    session.promote(&[FIRST.1]).await?;
+    session.acls.remove(&wide);
+    session.acls.insert(narrow.clone());
+    session.remove_acls(Source, &[wide]).await?;
+    session.findings.expect(Note, format!("stays for the applications here: {narrow}. ... {DECISION}"));
+    session.verify().await?;
+    session.findings.resolve_all();
+    session.remove_acls(Target, &[narrow]).await?;
+    session.verify().await.map(drop)
+}
+
 async fn revoke_shared_grants(session: &mut OperatorSession) -> Checked {
     const REASON: &str = "It also affects topics that are still copied";
-    session.promote(&[FIRST.1]).await?;
     let narrowed = deny(Read, SECOND, "frank");
     session.acls.insert(narrowed.clone());
     try_withheld(session, deny(Read, BOTH_TOPICS, "frank"), Note, "is copied only for step-b").await?;

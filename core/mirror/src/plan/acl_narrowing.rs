@@ -1,0 +1,58 @@
+//! Applies the revocation of a wildcard or prefixed grant that covers topics of several stages.
+//!
+//! The clients of the promoted topics may still need such a grant, but it must not open the topics that are being
+//! copied. The mirror therefore replaces it with one grant for each topic that the target controls.
+
+use super::acls::narrow_to_topic;
+use super::follow::SyncDraft;
+use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
+use highwater_core::metadata::CopiedRule;
+use highwater_core::security::{Acl, Operation, Permission, ResourceType};
+use highwater_core::sorted::SortedSet;
+
+/// Whether `acl` is a grant that covers promoted topics, and lets its user see or change a copy. Nobody can write to a
+/// copy or create it, so a grant for only one of these operations can wait for the decision that `promote` requires.
+pub(super) fn opens_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
+    acl.permission == Permission::Allow
+        && acl.resource_type == ResourceType::Topic
+        && !matches!(acl.operation, Operation::Write | Operation::Create)
+        && topics.owner(acl) == AclOwner::Shared
+}
+
+impl SyncDraft<'_> {
+    /// Returns the grants that replace the copied grants which the source no longer has, and which are not `desired`.
+    pub(super) fn narrowed_grants(
+        &self,
+        desired: &SortedSet<Acl>,
+        excluded: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) -> Vec<Acl> {
+        let copied = self.copied_rules.iter().filter_map(|rule| match rule {
+            CopiedRule::Acl(acl) => Some(acl),
+            _ => None,
+        });
+        copied
+            .filter(|acl| !desired.contains(*acl) && !excluded.contains(*acl))
+            .filter_map(|acl| self.narrow_grant(acl, topics))
+            .flatten()
+            .collect()
+    }
+
+    /// Returns the grants that replace the revoked `grant`, or `None` if it cannot be narrowed. The mirror never
+    /// recreates a grant that an operator has deleted, so `grant` must stay if its replacement would need one.
+    pub(super) fn narrow_grant(&self, grant: &Acl, topics: &TargetTopics) -> Option<Vec<Acl>> {
+        let image = self.image();
+        let acls = &image.security().acls;
+        let is_needed_in_full = topics.unrelated_use(image, grant).is_some();
+        if !acls.contains(grant) || !opens_several_stages(grant, topics) || is_needed_in_full {
+            return None;
+        }
+        let origins = [TopicOrigin::Promoted, TopicOrigin::Retired, TopicOrigin::Unrelated];
+        let names = origins.into_iter().flat_map(|origin| topics.covered_by(grant, origin));
+        let missing = names
+            .filter(|name| image.topic(name).is_some())
+            .map(|name| narrow_to_topic(grant, name))
+            .filter(|part| !acls.contains(part));
+        missing.map(|part| (!self.was_deleted_here(&part)).then_some(part)).collect()
+    }
+}
