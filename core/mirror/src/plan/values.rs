@@ -1,6 +1,7 @@
 //! Plans the copying of quotas and group settings. The mirror records each value that it copies, so that it can
 //! recognise and keep a value that an operator set in the target.
 
+use super::compile_exclusion;
 use super::follow::SyncDraft;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
@@ -215,9 +216,9 @@ impl SyncDraft<'_> {
         } else if may_be_in_use && target_value.is_some() {
             let command = alter_command(key, source_value);
             return self.findings.push(withheld_change_finding(&difference, &command, topics));
-        } else if may_be_in_use && topics.has_topic_in_use() && matches!(key.0, ValueOwner::Clients(_)) {
+        } else if may_be_in_use && let Some(risk) = self.risk_of_new_value(&key.0, topics) {
             let sentence = format!(
-                "{difference}. A new quota could throttle the clients that have moved. To apply it, run `{}` here.",
+                "{difference}. {risk}. To apply it, run `{}` here.",
                 alter_command(key, source_value)
             );
             return self
@@ -238,6 +239,29 @@ impl SyncDraft<'_> {
             }
         };
         self.findings.push(MirrorFinding::new(verdict, sentence));
+    }
+
+    /// Says how a quota or setting that `owner` has only at the source could disturb the clients of promoted topics.
+    fn risk_of_new_value(&self, owner: &ValueOwner, topics: &TargetTopics) -> Option<&'static str> {
+        match owner {
+            ValueOwner::Clients(_) => {
+                topics.has_topic_in_use().then_some("A new quota could throttle the clients that have moved")
+            }
+            ValueOwner::Group(id) => self
+                .was_group_excluded(id)
+                .then_some("The group was in --exclude-groups when an earlier stage moved, and may run here"),
+        }
+    }
+
+    /// Whether a deleted mirror has excluded `group`, and has promoted a topic that still exists.
+    fn was_group_excluded(&self, group: &str) -> bool {
+        let patterns = SortedSet::from_iter(self.inherited_rules.iter().filter_map(|rule| match rule {
+            CopiedRule::ExcludedGroups(id, pattern) if self.image().topic_by_id(*id).is_some() => {
+                Some(pattern)
+            }
+            _ => None,
+        }));
+        patterns.iter().filter_map(|text| compile_exclusion(text)).any(|pattern| pattern.matches(group))
     }
 
     /// Plans the metadata records that mark `value` as the one that the mirror copied for a quota or group

@@ -6,7 +6,7 @@ use crate::following::commit_records;
 use crate::history::replace_mirror;
 use crate::source::{CLUSTER, TOPIC};
 use highwater_core::metadata::{
-    CopiedRule, Mirror, MirrorOptions, MirrorRecord, QuotaEntity, Record, SourceRecord,
+    ConfigResource, CopiedRule, Mirror, MirrorOptions, MirrorRecord, QuotaEntity, Record, SourceRecord,
 };
 use highwater_core::security::{Acl, Operation, Permission, ResourceType, SecurityRecord};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
@@ -421,4 +421,26 @@ fn a_wildcard_grant_does_not_open_a_topic_that_the_target_protects() {
 
     commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(own, false))]);
     check_later_stage(&mut fixture, &[grant("*")], &[grant("*")]);
+}
+
+#[test]
+fn a_later_stage_withholds_the_settings_of_a_group_that_an_earlier_one_excluded() {
+    const SETTING: &str = "consumer.session.timeout.ms";
+    let mut fixture = first_stage(&[]);
+    let options = Box::new(MirrorOptions { excluded_groups: "own".to_owned(), ..MirrorOptions::default() });
+    commit_records(
+        &mut fixture,
+        vec![Record::Mirror(MirrorRecord::Options(MIRROR_NAME.to_owned(), options))],
+    );
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    replace_mirror(&mut fixture, &mirror());
+
+    let groups = ["own", "later"].map(str::to_owned);
+    let settings = groups.clone().map(|group| ((group, SETTING.to_owned()), "50000".to_owned()));
+    let group_settings = Some(settings.into_iter().collect());
+    let findings = fixture.follow(&SourceCatalog { group_settings, ..fixture.source.catalog() }).join("\n");
+    let is_copied =
+        groups.map(|group| fixture.image.config(&ConfigResource::Group(group)).contains_key(SETTING));
+    assert_eq!(is_copied, [false, true]);
+    assert!(findings.contains("--exclude-groups") && findings.contains("--accept acls"), "{findings}");
 }
