@@ -66,19 +66,13 @@ impl OtherSources {
         }
         let values =
             rules.iter().copied().filter(|rule| matches!(rule, CopiedRule::Value(..))).cloned().collect();
-        let revoked_grants = rules.iter().filter_map(|rule| revoked_grant(image, rule)).cloned().collect();
+        let revoked_grants = rules.iter().filter_map(|rule| rule.revoked_grant(image)).cloned().collect();
         let acls = rules.into_iter().filter_map(|rule| match rule {
             CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl.clone()),
             _ => None,
         });
         Self { has_topic, acls: acls.collect(), revoked_grants, values }
     }
-}
-
-/// Returns the grant that `rule` records, if an operator has deleted it.
-pub(crate) fn revoked_grant<'a>(image: &MetadataImage, rule: &'a CopiedRule) -> Option<&'a Acl> {
-    let (CopiedRule::Acl(acl) | CopiedRule::RevokedGrant(acl)) = rule else { return None };
-    (acl.permission == Permission::Allow && !image.security().acls.contains(acl)).then_some(acl)
 }
 
 /// The cluster that controls an ACL.

@@ -10,7 +10,7 @@ use super::mirror_sources::{SourceHistory, SourceRecord};
 use super::mirror_stop::MirrorStop;
 use super::records::QuotaEntity;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use crate::security::{Acl, Secret};
+use crate::security::{Acl, Permission, Secret};
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -222,6 +222,14 @@ pub enum CopiedRule {
     /// A schema registry that a mirror has copied, identified by the Kafka cluster that stores its schemas. Occurs only
     /// in a [`SourceHistory`].
     Registry(String),
+}
+
+impl CopiedRule {
+    /// Returns the grant that this entry records, if an operator has deleted it.
+    pub fn revoked_grant(&self, image: &MetadataImage) -> Option<&Acl> {
+        let (Self::Acl(acl) | Self::RevokedGrant(acl)) = self else { return None };
+        (acl.permission == Permission::Allow && !image.security().acls.contains(acl)).then_some(acl)
+    }
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

@@ -8,7 +8,6 @@ use super::{CHECKS_ACLS, ConfigResource, DENIES_WITHOUT_ACL, MetadataImage, Reco
 use super::{CopiedRule, MirrorRecord, SourceRecord};
 use crate::config::ConfigMap;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
-use crate::security::Permission;
 use crate::security::{Acl, Acls, SecurityRecord, affects_authentication};
 use crate::tier::ManifestPointer;
 use crate::time::Timestamp;
@@ -292,12 +291,10 @@ impl MetadataImage {
             .flat_map(|(name, mirror)| mirrors.rules_of(name).map(|rule| (mirror.cluster_id.as_str(), rule)));
         // A restore ends all mirrors. Without these entries, the next one would grant revoked access again.
         let revoked = of_deleted.chain(of_existing).filter_map(|(cluster_id, rule)| {
-            let CopiedRule::Acl(acl) = rule else { return None };
-            let is_revoked = acl.permission == Permission::Allow && !self.security().acls.contains(acl);
+            let acl = rule.revoked_grant(self)?;
             let entry =
                 SourceRecord::Rule(cluster_id.to_owned(), CopiedRule::RevokedGrant(acl.clone()), true);
-            (is_revoked && self.supports_redundancy())
-                .then(|| Record::Mirror(MirrorRecord::Source(Box::new(entry))))
+            self.supports_redundancy().then(|| Record::Mirror(MirrorRecord::Source(Box::new(entry))))
         });
         self.snapshot().into_iter().filter(is_restorable).chain(revoked).collect()
     }

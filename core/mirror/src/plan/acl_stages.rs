@@ -8,7 +8,7 @@ use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
 use crate::finding::{EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding};
-use crate::ownership::{AclOwner, TargetTopics, TopicOrigin, revoked_grant};
+use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::{SELECT_ALL, matches_acl};
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
@@ -122,7 +122,7 @@ impl SyncDraft<'_> {
         self.copied_rules
             .iter()
             .chain(self.copied_by_siblings.iter())
-            .filter_map(|rule| revoked_grant(self.image(), rule))
+            .filter_map(|rule| rule.revoked_grant(self.image()))
     }
 
     /// Returns a finding if `grant` would give back access that an operator has revoked. Promoted topics are left to
