@@ -159,6 +159,12 @@ impl Authorizer {
         })
     }
 
+    /// Whether a node with these settings has an authorizer that lets everybody use a resource without ACLs.
+    #[doc(hidden)]
+    pub fn is_open_by_default(settings: &ConfigMap) -> bool {
+        Self::from_config(settings).is_some_and(|authorizer| authorizer.allow_if_no_acl)
+    }
+
     /// Returns the principals in `super.users`. They are separated by semicolons, because distinguished names
     /// in certificates contain commas.
     pub fn super_users(settings: &ConfigMap) -> Vec<String> {

@@ -7,10 +7,13 @@
 use super::acl_overlap::{enclosing, intersect, is_contained, narrower_by_name, split_by_operation};
 use super::acls::{acl_difference_finding, is_fence};
 use super::follow::SyncDraft;
-use crate::ownership::TargetTopics;
+use super::format_name_list;
+use crate::decision::Decision;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::{TargetTopics, TopicOrigin};
 use highwater_core::metadata::CopiedRule;
 use highwater_core::security::Permission::{Allow, Deny};
-use highwater_core::security::{Acl, Acls, Authorizer, Operation};
+use highwater_core::security::{Acl, Acls, Authorizer, Operation, Resource};
 use highwater_core::sorted::SortedSet;
 
 /// Returns the parts of a deny ACL to which the invariant applies.
@@ -53,14 +56,13 @@ impl<'a> AclGuard<'a> {
         topics: &'a TargetTopics,
     ) -> Self {
         let acls = &draft.image().security().acls;
-        let authorizer = Authorizer::from_config(draft.context.static_config);
         Self {
             source_acls,
             excluded,
             topics,
             before: Acls::clone(acls),
             after: Acls::clone(acls),
-            is_open_by_default: authorizer.is_some_and(|it| it.allow_if_no_acl()),
+            is_open_by_default: Authorizer::is_open_by_default(draft.context.static_config),
             withheld_grants: Vec::new(),
         }
     }
@@ -147,13 +149,40 @@ impl<'a> AclGuard<'a> {
         removed.sort_by_key(|acl| acl.permission == Deny);
         removed.retain(|acl| {
             self.after.set(acl, false);
-            let Some(reason) = self.reason_to_keep(acl) else { return true };
+            let Some(finding) = self.last_acl_finding(acl).or_else(|| self.needed_acl_finding(acl)) else {
+                return true;
+            };
             self.after.set(acl, true);
-            let sentence = format!("This ACL no longer follows the source, and stays because {reason}: {acl}. `highwater acl remove` ends it.");
-            draft.findings.push(acl_difference_finding(acl, self.topics, sentence));
+            draft.findings.push(finding);
             false
         });
         removed
+    }
+
+    /// Returns a finding if the removal of `acl`, which `self.after` already lacks, would open a topic that did not come
+    /// from the source.
+    fn last_acl_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
+        if !self.is_open_by_default || !self.before.contains(acl) {
+            return None;
+        }
+        let mut opened = self.topics.covered_by(acl, TopicOrigin::Unrelated);
+        opened.retain(|name| self.after.for_resource(Resource::topic(name)).next().is_none());
+        (!opened.is_empty()).then(|| {
+            let sentence = format!(
+                "This ACL no longer follows the source, and stays because everybody could use {} without it: {acl}. Give \
+                 those topics their own ACLs with `highwater acl allow`, or open them with `highwater acl remove`.",
+                format_name_list(&opened)
+            );
+            MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+        })
+    }
+
+    fn needed_acl_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
+        let reason = self.reason_to_keep(acl)?;
+        let sentence = format!(
+            "This ACL no longer follows the source, and stays because {reason}: {acl}. `highwater acl remove` ends it."
+        );
+        Some(acl_difference_finding(acl, self.topics, sentence))
     }
 
     /// Says why the target needs `acl`, which `self.after` already lacks.

@@ -197,7 +197,6 @@ impl SyncDraft<'_> {
             self.findings.push(self.deletion_finding(&acl, topics, &access));
         }
         let removed = self.withhold_removals(removed, all_source_acls, excluded, topics, &access);
-        let removed = self.withhold_last_acls(removed, topics);
         let changes = guard.admit(self, new, removed);
         self.track_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes, excluded);

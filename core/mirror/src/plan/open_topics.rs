@@ -1,11 +1,11 @@
 //! Handles a target with `allow.everyone.if.no.acl.found`, which opens every resource without ACLs to everybody. There, a
-//! resource's first grant locks all other users out, and the removal of its last one lets everybody in.
+//! resource's first grant locks all other users out. `AclGuard` handles the removal of its last one.
 
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::ownership::{TargetTopics, TopicOrigin};
+use crate::ownership::TargetTopics;
 use highwater_core::metadata::{MetadataImage, PlanContext};
 use highwater_core::security::{Acl, Authorizer, PatternType, Resource, ResourceType, WILDCARD};
 
@@ -16,7 +16,7 @@ pub struct OpenCopies(Vec<String>);
 impl OpenCopies {
     /// Returns `None` if the mirror has no such topic.
     pub fn find(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Option<Self> {
-        if !Authorizer::from_config(context.static_config)?.allow_if_no_acl() {
+        if !Authorizer::is_open_by_default(context.static_config) {
             return None;
         }
         let acls = &image.security().acls;
@@ -48,14 +48,10 @@ impl OpenCopies {
 }
 
 impl SyncDraft<'_> {
-    fn is_open_by_default(&self) -> bool {
-        Authorizer::from_config(self.context.static_config).is_some_and(|it| it.allow_if_no_acl())
-    }
-
     /// Returns a finding if the new `grant` may lock out the clients of a promoted topic that has no ACLs. Their groups and
     /// transactional ids are unknown, so any wildcard or prefix may cover them.
     pub(super) fn lockout_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
-        if !self.is_open_by_default() {
+        if !Authorizer::is_open_by_default(self.context.static_config) {
             return None;
         }
         let acls = &self.image().security().acls;
@@ -85,32 +81,5 @@ impl SyncDraft<'_> {
             );
             MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
         })
-    }
-
-    /// Returns `removed` without the ACLs whose removal would open a topic that did not come from the source.
-    pub(super) fn withhold_last_acls(&mut self, removed: Vec<Acl>, topics: &TargetTopics) -> Vec<Acl> {
-        if !self.is_open_by_default() {
-            return removed;
-        }
-        let image = self.image().clone();
-        let acls = &image.security().acls;
-        let loses_all_acls =
-            |name: &&str| acls.for_resource(Resource::topic(name)).all(|acl| removed.contains(acl));
-        let mut admitted = Vec::new();
-        for acl in &removed {
-            let mut opened = topics.covered_by(acl, TopicOrigin::Unrelated);
-            opened.retain(loses_all_acls);
-            if opened.is_empty() || !acls.contains(acl) {
-                admitted.push(acl.clone());
-                continue;
-            }
-            let sentence = format!(
-                "This ACL no longer follows the source, and stays because everybody could use {} without it: {acl}. Give \
-                 those topics their own ACLs with `highwater acl allow`, or open them with `highwater acl remove`.",
-                format_name_list(&opened)
-            );
-            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
-        }
-        admitted
     }
 }

@@ -31,9 +31,7 @@ impl Controller {
     ) -> AccessPlan {
         let before = restoration.protection.default_access;
         let is_open = match self.latest.default_access() {
-            DefaultAccess::Unknown => {
-                Authorizer::from_config(context.static_config).is_some_and(|it| it.allow_if_no_acl())
-            }
+            DefaultAccess::Unknown => Authorizer::is_open_by_default(context.static_config),
             access => access == DefaultAccess::Allowed,
         };
         let mut plan = AccessPlan::default();
