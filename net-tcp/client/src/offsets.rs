@@ -1,13 +1,14 @@
-//! Offset lookups with ListOffsets, for the consumer and the command line.
+//! Offset lookups by time and by leader epoch, for the consumer and the command line.
 
 use super::cluster::ClusterClient;
-use super::{ClientError, ClientFuture, Cluster, Dial, Topic};
+use super::{ClientError, ClientFuture, Cluster, Connection, Dial, Topic};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::replica::{Isolation, special_timestamps};
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +55,23 @@ pub async fn list<D: Dial>(
             offset.ok_or_else(|| found.failed.unwrap_or(ClientError::Correlation))
         })
         .await
+}
+
+/// Returns the offset at which a leader epoch ends in the log of `leader`, or -1 if that broker does not know the epoch.
+#[doc(hidden)]
+pub async fn epoch_end(
+    leader: &Connection,
+    topic: &str,
+    partition: OffsetForLeaderPartition,
+) -> Result<Offset, ClientError> {
+    let topics = vec![OffsetForLeaderTopic { topic: topic.to_owned(), partitions: vec![partition] }];
+    let response = leader.send(&OffsetForLeaderEpochRequest { replica_id: -1, topics }).await?;
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let found = partitions.next().ok_or(ClientError::Correlation)?;
+    if found.error_code.is_error() {
+        return Err(ClientError::kafka(found.error_code));
+    }
+    Ok(Offset(found.end_offset))
 }
 
 /// Looks up the offset for `timestamp` in many partitions, like [`list`], with one ListOffsets request to each

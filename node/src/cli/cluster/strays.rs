@@ -199,8 +199,7 @@ impl StraysArgs {
         if self.action == StrayAction::Delete && !topics.is_empty() {
             check_partitions_have_leaders(client, &topics).await?;
             if !self.force {
-                super::stray_records::check_none_is_replaced(client, &topics).await?;
-                super::stray_records::check_none_is_longer(client, &topics).await?;
+                super::stray_records::check_all_are_copies(client, &topics).await?;
             }
         }
         let are_all_selected = topics.len() == topic_count && !has_hidden_logs;

@@ -3,7 +3,7 @@
 
 use crate::records::Gateway;
 use bytes::Bytes;
-use highwater_client::{ClientError, Connection};
+use highwater_client::{ClientError, Connection, offsets};
 use highwater_core::batch::{self, Codec};
 use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
@@ -12,7 +12,7 @@ use highwater_core::replica::Isolation;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
     FetchPartition, FetchRequest, FetchTopic, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic, PartitionData,
+    OffsetForLeaderPartition, PartitionData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
 use highwater_rest::events::{PartitionSource, RecordPage};
@@ -97,20 +97,12 @@ impl LeaderLink {
         source: &PartitionSource,
         epoch: LeaderEpoch,
     ) -> Result<Offset, ClientError> {
-        let partitions = vec![OffsetForLeaderPartition {
+        let partition = OffsetForLeaderPartition {
             partition: source.partition.partition.0,
             current_leader_epoch: source.epoch.0,
             leader_epoch: epoch.0,
-        }];
-        let topics = vec![OffsetForLeaderTopic { topic: source.topic.to_string(), partitions }];
-        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let response = self.connection(gateway).await?.send(&request).await?;
-        let found = response
-            .topics
-            .first()
-            .and_then(|topic| topic.partitions.first())
-            .ok_or(ClientError::Correlation)?;
-        offset_or(found.error_code, found.end_offset).map_err(ClientError::kafka)
+        };
+        offsets::epoch_end(&self.connection(gateway).await?, &source.topic, partition).await
     }
 
     /// Fetches committed records from each offset. The request uses topic ids, so it cannot read a recreated topic.
