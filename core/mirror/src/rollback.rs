@@ -104,13 +104,16 @@ pub fn save_source_offsets(
             // In a topic of an earlier stage, the old entry is the only evidence of a return to the source.
             let is_earlier_stage = image.mirrors().topic(copy_id).is_none();
             // Offsets that have expired at the source must not erase the old entry either.
-            let is_saved = offsets_left_at_source(image, &key)
-                .is_some_and(|it| is_earlier_stage || offsets.is_empty() || it.offsets == offsets);
+            let left = offsets_left_at_source(image, &key);
+            let is_current = |it: &SavedOffsets| it.offsets == offsets && it.saved_at != BEFORE_MOVE;
+            let is_saved = left.is_some_and(|it| is_earlier_stage || offsets.is_empty() || is_current(it));
+            // A group that has overtaken its position in the copy has no conflict, so only the old entry shows its return.
+            let has_moved_at_source = left.is_some_and(|it| it.copy_id == copy_id && it.offsets != offsets);
             // In a promoted topic, an empty entry records that the source has no offsets. Without an entry,
             // `save_last_copied_offsets` would take the group's position in the target for its position there.
             let is_informative = !offsets.is_empty() || image.mirrors().role_of(copy_id).is_none();
             let is_needed = is_ahead(image, copy_id, &target.offsets, &offsets)
-                || is_deletion_prepared(image, copy_id, &group.id);
+                || (is_deletion_prepared(image, copy_id, &group.id) && !has_moved_at_source);
             if is_needed && !is_saved && is_informative && conflict_in(image, copy_id, &group.id).is_none() {
                 entries.push((
                     key,
@@ -236,9 +239,12 @@ pub(crate) fn is_idle_at_source(image: &MetadataImage, pair: &GroupTopicOffsets<
         .is_some_and(|left| !pair.has_source_commit_since(&left.offsets))
 }
 
-/// Plans to record the source's offsets of groups that were rewound in promoted topics, so that a later controller
-/// or mirror can tell the reset from a return to the source.
-pub(crate) fn save_rewinds(image: &MetadataImage, pairs: &[GroupTopicOffsets<'_>]) -> Vec<Record> {
+/// Plans to record the source's offsets of groups whose own position in the target is not ahead of them, so that a later
+/// controller or mirror can tell a reset from a return to the source.
+pub(crate) fn save_unreached_source_offsets(
+    image: &MetadataImage,
+    pairs: &[GroupTopicOffsets<'_>],
+) -> Vec<Record> {
     let entries = pairs.iter().filter(|pair| !is_idle_at_source(image, pair)).filter_map(|pair| {
         let key = key_for(image, pair.topic_id, &pair.group.id, CommitOrigin::Source)?;
         let entry = empty_entry(image.topic_by_id(pair.topic_id)?, BEFORE_MOVE);

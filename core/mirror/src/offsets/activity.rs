@@ -130,6 +130,14 @@ impl GroupOffsetTracker {
         tracked.is_some_and(|it| it.has_returned(pair))
     }
 
+    /// Returns the group's earlier offsets at the source, if it has since both started in a copy and passed that position
+    /// at the source. Either may have happened first, so only the earlier offsets are known to precede the start.
+    pub(super) fn source_before_start(&self, pair: &GroupTopicOffsets<'_>) -> Option<PartitionOffsets> {
+        let tracked = self.groups.get(&pair.group.id)?.get(&pair.topic_id)?;
+        let has_started = pair.target.is_active_locally && tracked.target.is_none() && !pair.is_writable();
+        (has_started && pair.first_lagging_partition().is_some()).then(|| tracked.source.clone())
+    }
+
     /// Stores a group's current offsets, and returns for each of `pairs` how they changed since the last comparison.
     pub(super) fn observe(
         &mut self,
@@ -298,5 +306,22 @@ impl GroupActivity {
             (_, TargetOffsetChange::Unchanged) if !has_target_members => Some(OffsetConflict::Returned),
             _ => Some(OffsetConflict::BothSides),
         }
+    }
+}
+
+impl GroupTopicOffsets<'_> {
+    /// Whether the group has just worked in a copy without getting ahead of the source, or has equal offsets in both
+    /// clusters. Any later change of its offsets at the source then means that it runs there, and that a rollback must not
+    /// restore its position in the copy.
+    pub(super) fn has_worked_behind_source(&self, activity: GroupActivity) -> bool {
+        let has_worked_last_in_target = match activity.target_change {
+            TargetOffsetChange::Unchanged => self.first_lagging_partition().is_none(),
+            TargetOffsetChange::Detached => true,
+            TargetOffsetChange::Advanced | TargetOffsetChange::Rewound => !activity.has_committed_at_source,
+        };
+        has_worked_last_in_target
+            && !self.is_writable()
+            && !self.committed.is_empty()
+            && self.first_partition_ahead().is_none()
     }
 }

@@ -19,7 +19,8 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{
-    conflict_from_history, is_idle_at_source, is_restored, outdated_source_entry, save_rewinds,
+    conflict_from_history, is_idle_at_source, is_restored, outdated_source_entry,
+    save_unreached_source_offsets,
 };
 use crate::saved_offsets::{list_offsets, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
@@ -112,6 +113,23 @@ pub struct OffsetComparison {
     pub history_records: Vec<Record>,
 }
 
+impl OffsetComparison {
+    /// Reports that the target has a group of another type under the id of `group`, which has offsets in `pairs`.
+    fn report_other_type(&mut self, group: &SourceGroup, pairs: &[GroupTopicOffsets<'_>]) {
+        if pairs.is_empty() {
+            return;
+        }
+        let sentence = format!(
+            "The group {} is of another type here. `highwater group delete` makes room for it. That discards its \
+             offsets in all topics here, so use --exclude-groups if the group is in use.",
+            group.id
+        );
+        let topics = pairs.iter().map(|pair| pair.topic_name);
+        self.moved_groups.insert(group.id.clone());
+        self.findings.push(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(topics));
+    }
+}
+
 /// The target cluster's inputs to a comparison of group offsets.
 #[derive(Clone, Copy, Debug)]
 pub struct TargetOffsets<'a> {
@@ -155,7 +173,7 @@ impl<'a> TargetOffsets<'a> {
             conflicts: (*self.image.mirrors().offset_conflicts(self.mirror)).clone(),
             ..OffsetComparison::default()
         };
-        let mut rewound = Vec::new();
+        let mut behind = Vec::new();
         let mut exclusions = StageExclusions::new(self.image);
         for group in groups {
             let (excluded, pairs): (Vec<_>, Vec<_>) =
@@ -170,19 +188,12 @@ impl<'a> TargetOffsets<'a> {
             if self.groups.get(&group.id).is_some_and(|target_group| target_group.is_share != group.is_share)
                 && !group.offsets.is_empty()
             {
-                let sentence = format!(
-                    "The group {} is of another type here. `highwater group delete` makes room for it. That \
-                     discards its offsets in all topics here, so use --exclude-groups if the group is in use.",
-                    group.id
-                );
-                comparison.moved_groups.extend((!pairs.is_empty()).then(|| group.id.clone()));
-                comparison.findings.extend((!pairs.is_empty()).then(|| {
-                    MirrorFinding::new(FindingVerdict::Differs, sentence)
-                        .with_topics(pairs.iter().map(|it| it.topic_name))
-                }));
+                comparison.report_other_type(group, &pairs);
                 continue;
             }
             let mut changed = Vec::new();
+            let mut earlier_source: SortedMap<_, _> =
+                pairs.iter().filter_map(|it| Some((it.topic_id, tracker.source_before_start(it)?))).collect();
             for (activity, pair) in tracker.observe(*self, &group.id, &pairs).into_iter().zip(pairs) {
                 if pair.target.is_active_locally {
                     if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id) {
@@ -195,7 +206,10 @@ impl<'a> TargetOffsets<'a> {
                     self.check_moved_group(&pair, activity, &mut comparison);
                     let finding = self.standby_finding(&pair, &comparison.findings[start..]);
                     comparison.findings.extend(finding);
-                    rewound.extend(self.is_rewound(&pair, activity).then_some(pair));
+                    if self.is_rewound(&pair, activity) || pair.has_worked_behind_source(activity) {
+                        let committed = earlier_source.remove(&pair.topic_id).unwrap_or(pair.committed);
+                        behind.push(GroupTopicOffsets { committed, ..pair });
+                    }
                 } else if let Some(finding) = self.deletion_finding(&pair) {
                     comparison.moved_groups.insert(group.id.clone());
                     comparison.findings.push(finding);
@@ -216,7 +230,7 @@ impl<'a> TargetOffsets<'a> {
                 });
             }
         }
-        comparison.history_records = save_rewinds(self.image, &rewound);
+        comparison.history_records = save_unreached_source_offsets(self.image, &behind);
         comparison
     }
 

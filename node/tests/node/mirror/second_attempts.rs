@@ -88,6 +88,29 @@ fn a_group_that_returned_to_the_source_follows_it() {
 }
 
 #[test]
+fn a_group_that_overtook_its_trial_at_the_source_follows_it() {
+    // A trial either reads ahead of the source's offset 2, or starts again from the beginning.
+    for (trial_offset, is_observed) in [(6, true), (1, true), (6, false)] {
+        with_pair(start_broker, |old, new| {
+            create_orders(old, 2);
+            new.mirror(old);
+            commit(new, trial_offset);
+            if is_observed {
+                new.run("mirror verify old", "");
+            }
+            commit(old, 9);
+            new.run("mirror verify old", "");
+            new.run_ok("mirror delete old --delete-topics --execute");
+            new.mirror(old);
+            assert_eq!(committed(new), 9, "after a trial at {trial_offset}");
+            commit(old, 10);
+            new.run_ok("mirror promote old");
+            assert_eq!(committed(new), 10);
+        });
+    }
+}
+
+#[test]
 fn commits_in_an_unknown_order_leave_the_saved_offsets_to_a_decision() {
     check_rollback(8, |old, new| {
         new.run_ok("mirror promote old");
