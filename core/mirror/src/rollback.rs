@@ -392,14 +392,17 @@ pub fn record_unsaved_offsets(image: &MetadataImage, topics: &[TopicId], now: Ti
     records
 }
 
-/// Plans to mark the mirrors of `topics`, which are about to be deleted, so that changes to the target's ACLs count as
-/// possible leftovers of the deleted copies.
+/// Plans to mark the mirrors and the names of `topics`, which are about to be deleted, so that this mirror and later ones
+/// treat changes to the target's ACLs as possible leftovers of the deleted copies.
 pub fn record_repeated_copies(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
     let mirrors =
         SortedSet::from_iter(topics.iter().filter_map(|id| Some(&image.mirrors().topic(*id)?.mirror)));
     let mark =
         |name: &String| Record::Mirror(MirrorRecord::Rule(name.clone(), CopiedRule::RepeatedCopy, true));
-    mirrors.into_iter().map(mark).collect()
+    let names = topics.iter().filter_map(|id| source_and_name(image, *id)).map(|(cluster_id, name)| {
+        source_record(SourceRecord::Rule(cluster_id, CopiedRule::DeletedCopy(name), true))
+    });
+    mirrors.into_iter().map(mark).chain(names).collect()
 }
 
 /// Returns the source's cluster id and the name of a copy whose offsets are saved.

@@ -222,6 +222,9 @@ pub enum CopiedRule {
     /// A schema registry that a mirror has copied, identified by the Kafka cluster that stores its schemas. Occurs only
     /// in a [`SourceHistory`].
     Registry(String),
+    /// The name of a copy that was deleted. A mirror that copies the topic again gets the `RepeatedCopy` marker. The entry
+    /// ends when a later copy becomes writable. Occurs only in a [`SourceHistory`].
+    DeletedCopy(String),
 }
 
 impl CopiedRule {

@@ -11,7 +11,7 @@ use crate::finding::{
     NAME_TAKEN, ONLY_AT_SOURCE, RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING,
     STANDBY_NOTE, STANDBY_SUSPENDED, merge_findings,
 };
-use crate::ownership::TargetTopics;
+use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::saved_settings;
 use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
@@ -81,7 +81,9 @@ pub fn follow(
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
-    if topics.has_repeated_copy() && draft.copied_rules.insert(CopiedRule::RepeatedCopy) {
+    let was_deleted = |name: &str| draft.inherited_rules.contains(&CopiedRule::DeletedCopy(name.to_owned()));
+    let is_repeating_copy = topics.has_repeated_copy() || topics.names(TopicOrigin::Planned).any(was_deleted);
+    if is_repeating_copy && draft.copied_rules.insert(CopiedRule::RepeatedCopy) {
         draft.records.push(draft.rule_record(CopiedRule::RepeatedCopy, true));
     }
     draft.track_deleted_common_grants();

@@ -255,6 +255,7 @@ pub(super) fn record_migrated_name(
     let mut records = saved_settings::discard(image, &mirror.cluster_id, topic);
     records.extend([
         record(CopiedRule::MigratedName(topic.to_owned()), true),
+        record(CopiedRule::DeletedCopy(topic.to_owned()), false),
         record(CopiedRule::FailedOverName(topic.to_owned()), matches!(phase, MirrorPhase::FailedOver(_))),
         record(CopiedRule::MigratedWithoutAcls(topic.to_owned()), !mirror.should_copy_rules),
     ]);

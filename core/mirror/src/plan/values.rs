@@ -168,6 +168,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::CompatibilityLevel(..)
                 | CopiedRule::SavedSetting(..)
                 | CopiedRule::Registry(_)
+                | CopiedRule::DeletedCopy(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

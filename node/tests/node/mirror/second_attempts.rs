@@ -153,6 +153,22 @@ fn a_new_mirror_respects_revocations_in_both_clusters() {
 }
 
 #[test]
+fn the_grants_of_a_trial_need_a_decision_after_its_mirror_is_deleted() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster");
+        new.mirror(old);
+        new.run_ok("acl allow --user tester --operation alter --cluster");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        let refusal = new.assert_output("mirror promote old", 1, "--accept acls");
+        assert!(refusal.contains("tester"), "{refusal}");
+        new.run_ok("acl remove --user tester");
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
 fn deleting_a_group_discards_its_saved_offsets() {
     check_rollback(2, |old, new| {
         for flag in ["", " --execute"] {

@@ -162,7 +162,7 @@ fn the_acls_that_only_the_target_has_are_named() {
     new.mirror(&old);
     assert!(!new.run_ok("acl list").contains("former"));
     new.run_ok("acl allow --user former --operation read --topic orders");
-    assert!(new.assert_output("mirror verify old", 0, "does not follow the source").contains("former"));
+    assert!(new.assert_output("mirror verify old", 0, "Only this cluster has this ACL").contains("former"));
     new.run_ok("acl deny --user * --operation write --topic orders");
     new.assert_output("mirror promote old", 1, "will shut all producers out here");
     new.run_ok("mirror create old --no-acls");
