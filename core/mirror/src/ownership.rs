@@ -284,7 +284,7 @@ impl TargetTopics {
         self.has_only_deleted_promotions() && !self.serves_other_source()
     }
 
-    const fn has_only_deleted_promotions(&self) -> bool {
+    pub(crate) const fn has_only_deleted_promotions(&self) -> bool {
         self.has_migrated && !self.has_promoted_topic && !self.has_unattributed_promotion()
     }
 

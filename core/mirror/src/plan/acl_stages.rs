@@ -335,7 +335,8 @@ impl SyncDraft<'_> {
                 topics.covers_copy_without_promoted_topic(self.image(), acl)
                     || self.narrow_grant(acl, topics).is_some()
             };
-            if is_revoked && is_replaceable() {
+            let is_unused = acl.resource_type != ResourceType::Topic && self.has_started_over(topics);
+            if is_revoked && (is_unused || is_replaceable()) {
                 return true;
             }
             let finding = if is_excluded && !is_revoked {
@@ -351,6 +352,13 @@ impl SyncDraft<'_> {
             false
         });
         removed
+    }
+
+    /// Whether the mirror copies a topic for the second time, and no promoted topic is left whose clients could need a grant.
+    fn has_started_over(&self, topics: &TargetTopics) -> bool {
+        topics.has_only_deleted_promotions()
+            && topics.is_copying()
+            && self.copied_rules.contains(&CopiedRule::RepeatedCopy)
     }
 
     /// A removed ACL that still affects copied topics needs a decision before their promotion. So does a revoked grant

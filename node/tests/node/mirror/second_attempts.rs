@@ -169,6 +169,26 @@ fn the_grants_of_a_trial_need_a_decision_after_its_mirror_is_deleted() {
 }
 
 #[test]
+fn revocations_apply_again_after_all_promoted_topics_are_rolled_back() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders payments");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster");
+        old.run_ok("acl allow --user operator --operation describe --cluster");
+        old.run_ok("acl allow --user ann --operation read --group readers");
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        new.run_ok("topic delete orders payments");
+        new.run_ok(&format!("mirror create old --from {} --topics orders --wait", old.address));
+        old.run_ok("acl remove --user operator");
+        old.run_ok("acl remove --user ann");
+        new.run_ok("mirror promote old");
+        let acls = new.run_ok("acl list");
+        assert!(!acls.contains("operator") && !acls.contains("ann"), "{acls}");
+    });
+}
+
+#[test]
 fn deleting_a_group_discards_its_saved_offsets() {
     check_rollback(2, |old, new| {
         for flag in ["", " --execute"] {
