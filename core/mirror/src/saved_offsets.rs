@@ -57,6 +57,13 @@ pub fn findings_for_groups(
             state if state == SavedOffsetsState::Pending || saved.copy_id == topic.id => state,
             _ => continue,
         };
+        // `doubtful_offsets` reports such a group together with its position.
+        let doubtful = SavedOffsetsKey { origin: CommitOrigin::Doubtful, ..key.clone() };
+        let has_doubtful_offsets = image.mirrors().history().offsets(&doubtful).is_some();
+        let awaits_promotion = is_copying(image, topic) && !image.mirrors().is_standby(mirror);
+        if state == SavedOffsetsState::Unusable && has_doubtful_offsets && awaits_promotion {
+            continue;
+        }
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
         let mut text = describe(image, mirror, selection, key, saved, state);
