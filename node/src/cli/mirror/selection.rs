@@ -160,7 +160,7 @@ pub(super) struct EarlierExclusions<'a> {
 }
 
 /// Removes the exclusions that `typed` lists, whether of topics, groups, ACLs or settings. One that does not exist is only
-/// reported, so that the command can be repeated. Fails if it is a name that a wider exclusion matches.
+/// reported, so that the command can be repeated. Fails if it overlaps an exclusion without being equal to it.
 pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result<(), CliError> {
     if may_be_distinguished_name(typed) {
         end_exclusion(options, &typed.replace(',', "\\,"));
@@ -171,13 +171,18 @@ pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result
         }
         let problem =
             format!("this mirror has no exclusion '{part}'; it excludes: {}", describe_exclusions(options));
-        let matches = |pattern: &&String| {
-            Pattern::compile(pattern, PatternLimits::FILTER).is_ok_and(|it| it.matches(part))
+        let matches = |pattern: &str, name: &str| {
+            Pattern::compile(pattern, PatternLimits::FILTER).is_ok_and(|it| it.matches(name))
         };
-        if [&options.excluded_topics, &options.excluded_groups, &options.excluded_acls].iter().any(matches) {
+        let patterns = [&options.excluded_topics, &options.excluded_groups, &options.excluded_acls];
+        if patterns.iter().any(|pattern| matches(pattern, part)) {
             return Err(CliError::new(format!(
                 "{problem}\n  end the pattern that matches it, and exclude the rest again"
             )));
+        }
+        let mut exclusions = patterns.into_iter().flat_map(|pattern| alternatives(pattern));
+        if exclusions.any(|it| !it.is_empty() && matches(&alternative(part), &it.replace("\\.", "."))) {
+            return Err(CliError::new(format!("{problem}\n  name each exclusion as it is listed")));
         }
         note(problem);
     }
