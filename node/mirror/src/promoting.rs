@@ -414,18 +414,14 @@ impl MirrorService {
     }
 }
 
-/// Rejects `--fence` for promoted topics that the source does not fence. A command that names no topics and still has
-/// some to promote applies only to those.
+/// Rejects `--fence` for writable topics that the source does not fence.
 pub(crate) async fn check_late_fence(
     run: &MirrorRun,
     image: &MetadataImage,
     scope: &MirrorScope,
 ) -> Result<(), MirrorRejection> {
     let mut topics = plan::topics_in_scope(image, scope)?;
-    if scope.topics.is_empty() && topics.iter().any(|(_, copy)| !copy.phase.is_writable()) {
-        return Ok(());
-    }
-    topics.retain(|(_, copy)| matches!(copy.phase, MirrorPhase::Promoted(_)));
+    topics.retain(|(_, copy)| copy.phase.is_writable());
     if topics.is_empty() {
         return Ok(());
     }
@@ -442,7 +438,7 @@ pub(crate) async fn check_late_fence(
         return Ok(());
     }
     Err(MirrorRejection::invalid(format!(
-        "--fence cannot fence topics that are already promoted: {}. Leave them out. To fence them, run \
+        "--fence cannot fence topics that are already promoted: {}. Name only the others. To fence them, run \
          `highwater acl deny --user '*' --operation write --topic {}` at the source.",
         plan::format_name_list(&names),
         names.join(" --topic ")

@@ -133,20 +133,6 @@ fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
         .into()
 }
 
-/// Names the topics that were already writable, to which `--fence` does not apply.
-fn earlier_fences_note(before: &MirrorStatus) -> Option<MirrorFinding> {
-    let writable = before.topics.iter().filter(|topic| topic.phase.is_writable());
-    let names = Vec::from_iter(writable.map(|topic| &topic.name));
-    (!names.is_empty()).then(|| {
-        let text = format!(
-            "This command has not fenced the topics that were already writable: {}. Unless you promoted them with \
-             --fence, run `highwater acl deny --user '*' --operation write --topic TOPIC` at the source.",
-            format_name_list(&names)
-        );
-        MirrorFinding::new(FindingVerdict::Note, text)
-    })
-}
-
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
     let (promoted, topic_count, is_repeated, with_gaps, findings, outcome) =
         args.connect.run(|client| async move {
@@ -169,9 +155,6 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             });
             findings.extend(registry_notes(&before.mirror));
             findings.extend(findings::already_writable_note(&before));
-            if args.fence && !is_repeated && scope.topics.is_empty() {
-                findings.extend(earlier_fences_note(&before));
-            }
             // Topics that have failed over are writable too, and the command may have created its first copies.
             let topic_count = before.topics.len().max(promoted.len());
             let outcome = check_outcome(args, &before, &promoted, &findings);

@@ -181,11 +181,8 @@ fn a_late_fence_is_refused_and_late_records_get_safe_advice() {
         new.mirror(old);
         new.run_ok("mirror promote old first");
         new.assert_output("mirror promote old first --fence", 1, "--operation write --topic first`");
-        new.assert_output(
-            "mirror promote old --fence",
-            0,
-            "not fenced the topics that were already writable: first",
-        );
+        new.assert_output("mirror promote old --fence", 1, "already promoted: first. Name only the others");
+        new.run_ok("mirror promote old secret --fence");
         old.produce("first", 0..1);
         let report = new.assert_output("mirror verify old", 1, "the only copy");
         let (unconditional, _) = report.split_once("If you have rolled the migration back").unwrap();

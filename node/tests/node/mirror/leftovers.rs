@@ -565,6 +565,8 @@ fn a_repeated_promotion_does_not_claim_a_fence_that_the_source_lacks() {
         new.run_ok("mirror promote old --fence");
         old.run_ok("acl remove --user * --operation write --topic a1");
         new.assert_output("mirror promote old --fence", 1, "cannot fence topics that are already promoted");
+        start_stage(old, new, "a2");
+        new.assert_output("mirror promote old --fence", 1, "already promoted: a1");
     });
 }
 
