@@ -7,8 +7,8 @@ use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection, MirrorScope}
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics, source_record};
 use crate::rollback::{
-    entries_of, is_awaiting_restore, key_for, offsets_left_at_source, pending_of_source, removal_record,
-    source_topic,
+    current_source_offsets, entries_of, is_awaiting_restore, key_for, offsets_left_at_source,
+    pending_of_source, removal_record, source_topic,
 };
 use crate::selection::{MirrorSelection, TopicDecision, selection_of};
 use crate::{doubtful_offsets, idle_groups};
@@ -562,14 +562,39 @@ pub fn discard_replaced(image: &MetadataImage, replaced: &GroupOffsets) -> Vec<R
     keys.filter(|key| earlier.contains(&(&key.cluster_id, key.source_id))).map(removal_record).collect()
 }
 
-/// Returns the pending offsets that `mirror attach` discards, each with the source's offset.
+/// Returns a group's entries that were not restored in a mirror's copies, and that are ahead of its offsets at the source.
+/// They are the only record of that position, and `promote` asks for a decision about them.
+fn unrestored_entries<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+    group: &SourceGroup,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
+    let is_unrestored = |key: &SavedOffsetsKey, saved: &SavedOffsets| {
+        key.group == group.id
+            && matches!(saved.state, SavedOffsetsState::GroupReturned | SavedOffsetsState::RecordsMissing)
+    };
+    let is_ahead = |key: &SavedOffsetsKey, saved: &SavedOffsets| {
+        let source = current_source_offsets(key, saved, std::slice::from_ref(group));
+        saved.offsets.iter().any(|(index, it)| source.get(index).is_none_or(|source| source.0 < it.0))
+    };
+    entries_of(image, mirror)
+        .into_iter()
+        .filter(|(key, saved, topic)| {
+            is_unrestored(key, saved) && is_copying(image, topic) && is_ahead(key, saved)
+        })
+        .map(|(key, saved, _)| (key, saved))
+        .collect()
+}
+
+/// Returns the saved offsets that `mirror attach` discards, each with the source's offset.
 pub fn pending_replacements(
     image: &MetadataImage,
     scope: &MirrorScope,
     group: &SourceGroup,
 ) -> Vec<AttachedOffset> {
     let mut replaced = Vec::new();
-    let entries = pending_entries(image, &scope.mirror, &group.id);
+    let mut entries = pending_entries(image, &scope.mirror, &group.id);
+    entries.extend(unrestored_entries(image, &scope.mirror, group));
     for (_, saved) in entries.into_iter().filter(|(_, saved)| scope.includes(&saved.topic)) {
         for (&partition, (offset, _)) in saved.offsets.iter() {
             let source = group.offsets.iter().find(|it| it.topic == saved.topic && it.partition == partition);

@@ -84,6 +84,8 @@ fn a_group_that_returned_to_the_source_follows_it() {
         new.assert_output("mirror verify old", 0, "billing gets the source's offsets instead");
         new.assert_output("mirror verify old", 0, "They were 6 in partition 0.");
         new.assert_output("mirror promote old --dry-run", 1, "--accept offsets");
+        let preview = new.json("mirror attach old billing");
+        assert_eq!([&preview["offsets"][0]["from"], &preview["offsets"][0]["to"]], [6, 3]);
     });
 }
 
