@@ -86,6 +86,22 @@ fn a_revoked_grant_for_both_stages_shrinks_to_the_promoted_topic() {
 }
 
 #[test]
+fn a_revoked_administrator_loses_control_of_a_later_stage() {
+    use Operation::{All, Alter, Create, Describe, DescribeConfigs, IdempotentWrite};
+    let on_cluster =
+        |operation| Acl { resource_type: ResourceType::Cluster, operation, ..grant("kafka-cluster") };
+    let cases: [(_, &[_]); 3] = [
+        (Alter, &[]),
+        (IdempotentWrite, &[IdempotentWrite]),
+        (All, &[Create, Describe, DescribeConfigs, IdempotentWrite]),
+    ];
+    for (revoked, kept) in cases {
+        let kept = Vec::from_iter(kept.iter().copied().map(on_cluster));
+        check_later_stage(&mut completed_stage(&[on_cluster(revoked)]), &[], &kept);
+    }
+}
+
+#[test]
 fn the_producer_of_a_copy_can_still_move_after_a_grant_for_both_stages_is_revoked() {
     let [all, write] = [Operation::All, Operation::Write].map(|operation| Acl { operation, ..grant("*") });
     let on_promoted = Acl { operation: Operation::All, ..grant(TOPIC) };
