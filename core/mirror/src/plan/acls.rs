@@ -198,7 +198,7 @@ impl SyncDraft<'_> {
         }
         let removed = self.withhold_removals(removed, all_source_acls, excluded, topics, &access);
         let changes = guard.admit(self, new, removed);
-        self.track_blocks(&changes, source_acls, excluded, topics);
+        self.track_blocks(&changes, source_acls, excluded, topics, &consumers);
         self.change_acls(changes, excluded);
         let withheld = Vec::from_iter(all_source_acls.iter().filter(|acl| !source_acls.contains(*acl)));
         self.track_common_acls(source_acls, &withheld, topics);

@@ -5,6 +5,7 @@
 //! protected than the original. Only the operator knows whether the block is policy, so `promote` needs a decision.
 
 use super::acls::{grants_of_user, is_fence, is_write_denial, is_write_grant};
+use super::consumers::MigratedConsumers;
 use super::follow::{RECORDS_MAX, SyncDraft};
 use super::source_record;
 use crate::decision::Decision;
@@ -64,6 +65,7 @@ impl SyncDraft<'_> {
         source_acls: &SortedSet<Acl>,
         excluded: &SortedSet<Acl>,
         topics: &TargetTopics,
+        consumers: &MigratedConsumers,
     ) {
         let image = self.image().clone();
         if !image.supports_redundancy() || self.mirror.is_paused {
@@ -90,14 +92,16 @@ impl SyncDraft<'_> {
         let was_promoted = |acl: &Acl| {
             affects_producers(acl) && topics.affects_repeated_copy(acl) && !is_restored_denial(acl)
         };
+        let was_consumed = |acl: &Acl| consumers.is_any_affected_by(acl) && !is_restored_denial(acl);
         let is_still_granted = |acl: &Acl| {
             acl.permission == Permission::Allow
                 && replacements(acl, source_acls.iter().chain(excluded))
                     .iter()
                     .any(|it| it.covers_name(&acl.name))
         };
-        let may_move_client =
-            |acl: &Acl| !topics.is_declared_standby() && (was_withheld(acl) || was_promoted(acl));
+        let may_move_client = |acl: &Acl| {
+            !topics.is_declared_standby() && (was_withheld(acl) || was_promoted(acl) || was_consumed(acl))
+        };
         let applied = changes
             .iter()
             .filter(|(acl, is_present)| is_block(acl, *is_present) && !is_applied(acl))

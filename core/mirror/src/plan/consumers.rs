@@ -51,6 +51,10 @@ pub(super) struct MigratedConsumers {
     attributed: SortedSet<(String, ResourceType, String)>,
     /// The part of `needs` that does not stem from a deleted copy, whose consumers may have been a trial.
     confirmed: SortedSet<(String, ResourceType, String)>,
+    /// The part of `needs` that stems from an existing topic, which a consumer may be reading now.
+    current: SortedSet<(String, ResourceType, String)>,
+    /// The denials and revoked grants that a mirror has already withheld.
+    withheld_blocks: SortedSet<Acl>,
 }
 
 /// The `specificity` of an ACL that names exactly one resource.
@@ -106,6 +110,7 @@ impl MigratedConsumers {
         let mut needs = SortedSet::new();
         let mut attributed = SortedSet::new();
         let mut confirmed = SortedSet::new();
+        let mut current = SortedSet::new();
         let trials = possible_trials(draft);
         for (group, topic) in consumed_topics(draft) {
             let grants = draft
@@ -129,10 +134,29 @@ impl MigratedConsumers {
                 if !trials.contains(&(group, topic)) {
                     confirmed.extend(resources.clone());
                 }
+                if draft.image().topic(topic).is_some() {
+                    current.extend(resources.clone());
+                }
                 needs.extend(resources);
             }
         }
-        Self { needs, attributed, confirmed }
+        let withheld_blocks = draft.inherited_rules.iter().filter_map(|rule| match rule {
+            CopiedRule::WithheldBlock(acl) => Some(acl.clone()),
+            _ => None,
+        });
+        Self { needs, attributed, confirmed, current, withheld_blocks: withheld_blocks.collect() }
+    }
+
+    /// Returns the needs that `block`, a denial or a revoked grant, must spare. No consumer runs in a deleted copy, so a
+    /// block that first appears after the rollback applies at once.
+    fn needs_spared_by(&self, block: &Acl) -> &SortedSet<(String, ResourceType, String)> {
+        if self.withheld_blocks.contains(block) { &self.needs } else { &self.current }
+    }
+
+    /// Whether `acl` decides about the access of a consumer that has read an existing or a deleted copy.
+    pub(super) fn is_any_affected_by(&self, acl: &Acl) -> bool {
+        matches!(acl.operation, Operation::Read | Operation::All)
+            && self.needs.iter().any(|need| applies_to(acl, need))
     }
 
     /// Whether a consumer needs `grant` for another reason than its offsets from a deleted copy.
@@ -154,7 +178,8 @@ impl MigratedConsumers {
             return SortedSet::new();
         }
         let is_provided = |need| others.iter().any(|other| is_read_grant(other) && applies_to(other, need));
-        let needs = self.needs.iter().filter(|need| applies_to(grant, need) && !is_provided(need));
+        let needs =
+            self.needs_spared_by(grant).iter().filter(|need| applies_to(grant, need) && !is_provided(need));
         let read = Acl { operation: Operation::Read, ..grant.clone() };
         let is_certain = self.is_grant_attributed(grant) && self.is_grant_confirmed(grant);
         let keeps_pattern = is_certain || grant.resource_type != ResourceType::Topic;
@@ -167,6 +192,6 @@ impl MigratedConsumers {
     /// topics.
     pub(super) fn is_any_blocked_by(&self, denial: &Acl) -> bool {
         matches!(denial.operation, Operation::Read | Operation::Describe | Operation::All)
-            && self.needs.iter().any(|need| applies_to(denial, need))
+            && self.needs_spared_by(denial).iter().any(|need| applies_to(denial, need))
     }
 }

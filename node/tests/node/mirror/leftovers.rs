@@ -328,8 +328,8 @@ fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
             old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
             old.run_ok("acl allow --user app --operation read --topic orders --group billing");
             roll_back_trial(old, new);
-            old.run_ok("acl remove --user app");
             new.mirror(old);
+            old.run_ok("acl remove --user app");
             new.assert_output("mirror promote old --accept offsets", 1, "perhaps as a trial");
             if grants == 0 {
                 new.run_ok("acl remove --user app");
@@ -347,8 +347,9 @@ fn a_withheld_block_of_a_consumer_needs_a_decision_once_it_applies() {
             old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
             old.run_ok("acl allow --user app --operation read --topic orders --group billing");
             roll_back_trial(old, new);
-            old.run_ok(block);
             new.mirror(old);
+            old.run_ok(block);
+            new.run("mirror verify old", "");
             new.run_ok("mirror attach old billing --execute");
             new.until("mirror verify old", "now blocks the client");
             new.assert_output("mirror promote old", 1, "now blocks the client");

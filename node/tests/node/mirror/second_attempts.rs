@@ -191,6 +191,26 @@ fn revocations_apply_again_after_all_promoted_topics_are_rolled_back() {
 }
 
 #[test]
+fn a_block_that_follows_the_rollback_applies_and_needs_a_decision() {
+    for (block, rules) in
+        [("acl remove --user ann", 0), ("acl deny --user ann --operation read --group billing", 3)]
+    {
+        with_pair(start_with_acls, |old, new| {
+            create_orders(old, 2);
+            old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
+            old.run_ok("acl allow --user ann --operation read --topic orders --group billing");
+            new.mirror(old);
+            commit(new, 6);
+            new.run_ok("mirror delete old --delete-topics --execute");
+            old.run_ok(block);
+            new.mirror(old);
+            assert_eq!(new.run_ok("acl list").matches("User:ann").count(), rules);
+            new.assert_output("mirror promote old --accept offsets", 1, "now blocks the client");
+        });
+    }
+}
+
+#[test]
 fn deleting_a_group_discards_its_saved_offsets() {
     check_rollback(2, |old, new| {
         for flag in ["", " --execute"] {
@@ -216,9 +236,11 @@ fn a_rewound_group_keeps_its_offset_and_its_permissions() {
     old.run_ok("acl allow --user moved --operation read --topic orders --group billing");
     new.mirror(&old);
     commit(&new, 3);
-    new.run_ok("mirror delete old --delete-topics --execute");
+    new.run("mirror verify old", "");
     old.run_ok("acl remove --user moved");
     old.run_ok("acl deny --user moved --operation read --group billing");
+    new.run("mirror verify old", "");
+    new.run_ok("mirror delete old --delete-topics --execute");
     new.run_ok(&format!("mirror create old --from {} --interval 100ms", old.address));
     new.until("mirror status", "billing got its offsets");
     assert_eq!(committed(&new), 3);

@@ -113,12 +113,13 @@ async fn revoke_trial_consumer(session: &mut OperatorSession) -> Checked {
     }
     session.commit(Target, GROUP, (FIRST.1, 0), 0).await?;
     delete_mirror(session).await?;
+    expect_restored(session, GROUP, 0);
+    define_excluding(session, "").await?;
     session.remove_acls(Source, &grants).await?;
     for grant in &grants {
         session.findings.expect(Note, format!("perhaps as a trial: {grant}. ... {DECISION}"));
     }
-    expect_restored(session, GROUP, 0);
-    define_excluding(session, "").await?;
+    session.verify().await?;
     session.findings.tolerate("now blocks the client here");
     session.delete_group(Target, GROUP).await?;
     session.acls.retain(|acl| !grants.contains(acl));
