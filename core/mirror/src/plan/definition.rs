@@ -201,7 +201,11 @@ fn remaining_grants_note(image: &MetadataImage, name: &str) -> Option<String> {
         acls.filter(|acl| acl.permission == Permission::Allow && image.security().acls.contains(acl));
     let grants = Vec::from_iter(grants.map(ToString::to_string));
     (!grants.is_empty()).then(|| {
-        format!("These copied ACLs stay here until `highwater acl remove`: {}.", format_name_list(&grants))
+        format!(
+            "These copied ACLs stay here until `highwater acl remove`: {}. Leave them if you will mirror this source again, \
+             because no mirror restores a grant that you have removed.",
+            format_name_list(&grants)
+        )
     })
 }
 
