@@ -183,10 +183,18 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         waiting_consumers::check_none_wait(&client, &selection, previous.as_ref()).await?;
 
         let (name, mirror) = (args.name.clone(), Box::new(mirror));
+        let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
+        let preview_request =
+            MirrorControlRequest::DryRun(define(name.clone(), mirror.clone(), Box::new(options.clone())));
         if args.dry_run.is_set() {
-            let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
-            let command = MirrorControlRequest::DryRun(define(name, mirror, Box::new(options)));
-            return preview(&client, args, &command, output).await;
+            return preview(&client, args, &preview_request, output).await;
+        }
+        // Even a mirror without topics changes ACLs, offsets and schemas, so a command that must fail creates none.
+        if args.wait
+            && is_new
+            && let Some(reply) = controller::send_if_supported(&client, &preview_request).await?
+        {
+            check_has_something_to_copy(&controller::notes(reply)?)?;
         }
         // Prefer `Create`, which controllers of earlier releases also support.
         let command = if args.standby {
@@ -217,9 +225,6 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         }
         if args.wait {
             let reported = &created.notes[..created.notes.len().min(NOTES_MAX)];
-            if is_new && created.topics.is_empty() {
-                delete_if_nothing_to_copy(&client, &scope).await?;
-            }
             wait_for_copy(&client, &scope, &selection, reported).await?;
         }
         Ok(())
@@ -234,21 +239,16 @@ async fn preview(
     output: Output,
 ) -> Result<(), CliError> {
     let notes = controller::notes(controller::send(client, command).await?)?;
-    match notes.iter().find(|note| args.wait && note.starts_with(NOTHING_TO_COPY)) {
-        Some(reason) => Err(CliError::new(reason)),
-        None => dry_run::print(&args.name, MirrorControlReply::Done(notes), output),
+    if args.wait {
+        check_has_something_to_copy(&notes)?;
     }
+    dry_run::print(&args.name, MirrorControlReply::Done(notes), output)
 }
 
-/// Deletes a new mirror and fails, if earlier mirrors have moved all of its topics. The mirror would otherwise outlive the
-/// failed command, and replace any of those topics that is deleted later with a read-only copy.
-async fn delete_if_nothing_to_copy(client: &Client, scope: &MirrorScope) -> Result<(), CliError> {
-    let status = controller::compared(client, "status", scope).await?;
-    let reason = if status.topics.is_empty() { nothing_to_copy(&status.findings()) } else { None };
-    let Some(reason) = reason else { return Ok(()) };
-    let name = scope.mirror.clone();
-    controller::send(client, &MirrorControlRequest::Delete { name, delete_topics: false }).await?;
-    Err(CliError::new(format!("{reason} The new mirror {} is deleted again.", scope.mirror)))
+/// Fails if the `notes` of a dry run say that other mirrors have taken all selected topics.
+fn check_has_something_to_copy(notes: &[String]) -> Result<(), CliError> {
+    let reason = notes.iter().find(|note| note.starts_with(NOTHING_TO_COPY));
+    reason.map_or(Ok(()), |reason| Err(CliError::new(reason)))
 }
 
 /// Waits until the mirror has caught up, and prints the final findings that are not `reported` yet.

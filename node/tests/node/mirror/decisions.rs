@@ -114,6 +114,7 @@ fn commands_account_for_the_other_mirrors_of_the_source() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         new.mirror(old);
+        new.run_ok(&format!("mirror create dup --from {}", old.address));
         let create = format!("mirror create dup --from {} --wait", old.address);
         new.assert_output(&create, 1, "orders: the mirror old has it");
         new.run_ok("mirror promote old");

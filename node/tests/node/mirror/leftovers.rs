@@ -140,6 +140,21 @@ fn a_retry_without_a_rollback_fails() {
     });
 }
 
+#[test]
+fn a_mirror_that_has_nothing_to_copy_changes_nothing() {
+    with_pair(start_with_acls, |old, new| {
+        create_with_grant(old, "read --topic x --prefix");
+        new.run_ok(&format!("mirror create old --from {} --no-acls --wait", old.address));
+        let repeat = format!("mirror create again --from {} --wait", old.address);
+        new.assert_output(&repeat, 1, "nothing to copy");
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        new.assert_output(&repeat, 1, "nothing to copy");
+        new.assert_output("acl list", 0, "no rules");
+        new.assert_output("mirror status", 0, "there is no mirror");
+    });
+}
+
 fn create_with_grant(source: &Operator, grant: &str) {
     source.run_ok("topic create a1 a2");
     source.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
