@@ -88,7 +88,7 @@ impl MirrorService {
             Ok((records, [notes, registry_notes].concat()))
         });
         notes.splice(0..0, planned.await?);
-        if catalog.topics.is_empty() && image.mirrors().topics_of(name).next().is_none() {
+        if catalog.topics.is_empty() {
             notes.push(
                 "No topic of the source matches yet, or the mirror's user may describe none.".to_owned(),
             );
