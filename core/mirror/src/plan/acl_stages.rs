@@ -96,14 +96,17 @@ impl SyncDraft<'_> {
     }
 
     /// Whether a new grant must wait for a copy, because no client can be about to move. After the last promotion, the
-    /// source may hand out grants for its own clean-up. A mistyped `--topics` must not create administrators either.
+    /// source may hand out grants for its own clean-up. A mistyped `--topics` or `--bootstrap` must not create
+    /// administrators either.
     fn is_unneeded_grant(&self, grant: &Acl, topics: &TargetTopics) -> bool {
         let selects_nothing =
             self.mirror.topics != SELECT_ALL && grant.resource_type == ResourceType::Cluster;
+        let may_be_wrong_target = grant.resource_type != ResourceType::Topic
+            && topics.names(TopicOrigin::Unrelated).next().is_some();
         let may_affect_applications = topics.has_topic_in_use()
             && (grant.resource_type != ResourceType::Topic
                 || !topics.covered_by(grant, TopicOrigin::Promoted).is_empty());
-        !topics.is_copying() && (may_affect_applications || selects_nothing)
+        !topics.is_copying() && (may_affect_applications || selects_nothing || may_be_wrong_target)
     }
 
     fn has_moved_without_acls(&self, topic: &str) -> bool {

@@ -460,3 +460,17 @@ fn a_later_stage_withholds_the_settings_of_a_group_that_an_earlier_one_excluded(
     assert_eq!(is_copied, [false, true]);
     assert!(findings.contains("--exclude-groups") && findings.contains("--accept acls"), "{findings}");
 }
+
+#[test]
+fn a_mirror_whose_only_topic_is_taken_grants_nothing_on_the_cluster() {
+    let admin =
+        Acl { resource_type: ResourceType::Cluster, operation: Operation::Alter, ..grant("kafka-cluster") };
+    let mut fixture = first_stage(&[]);
+    let id = fixture.id(0).topic_id;
+    // Without its entry, the copy is a topic of the target's own.
+    commit_records(&mut fixture, vec![Record::Mirror(MirrorRecord::Topic(id, None))]);
+    let acls = Some([admin.clone()].into_iter().collect());
+    fixture.follow(&SourceCatalog { acls, ..fixture.source.catalog() });
+    assert!(!fixture.image.security().acls.contains(&admin));
+    check_later_stage(&mut fixture, std::slice::from_ref(&admin), std::slice::from_ref(&admin));
+}
