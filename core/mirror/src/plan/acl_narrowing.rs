@@ -16,13 +16,16 @@ use highwater_core::sorted::SortedSet;
 const APPLICATION_OPERATIONS: [Operation; 4] =
     [Operation::Create, Operation::Describe, Operation::DescribeConfigs, Operation::IdempotentWrite];
 
-/// Whether `acl` makes its user an administrator while the target has both promoted topics and copies.
-fn administers_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
+/// Whether `acl` is a grant with which its user can change the access to any topic.
+pub(super) fn is_administrative(acl: &Acl) -> bool {
     acl.permission == Permission::Allow
         && acl.resource_type == ResourceType::Cluster
         && matches!(acl.operation, Operation::Alter | Operation::AlterConfigs | Operation::All)
-        && topics.owner(acl) == AclOwner::Shared
-        && topics.is_copying()
+}
+
+/// Whether `acl` makes its user an administrator while the target has both promoted topics and copies.
+fn administers_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
+    is_administrative(acl) && topics.owner(acl) == AclOwner::Shared && topics.is_copying()
 }
 
 /// Returns the parts of an administrator's `grant` that an application may need.

@@ -1,6 +1,7 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
+use super::acl_narrowing::is_administrative;
 use super::acl_overlap::{enclosing, may_share_requests, narrower_by_name, shares_user};
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
@@ -59,6 +60,7 @@ impl SyncDraft<'_> {
             } else if is_new_grant
                 && let Some(finding) = self
                     .opening_grant_finding(acl, source_acls, topics, access)
+                    .or_else(|| self.unprotected_copy_finding(acl, topics))
                     .or_else(|| self.regrant_finding(acl, source_acls, topics, access))
                     .or_else(|| self.broad_grant_finding(acl, source_acls, topics))
                     .or_else(|| self.lockout_finding(acl, topics))
@@ -111,6 +113,36 @@ impl SyncDraft<'_> {
 
     fn has_moved_without_acls(&self, topic: &str) -> bool {
         self.inherited_rules.contains(&CopiedRule::MigratedWithoutAcls(topic.to_owned()))
+    }
+
+    /// Whether a mirror with `--no-acls` is copying `topic`.
+    fn is_copied_without_acls(&self, topic: &str) -> bool {
+        let mirrors = self.image().mirrors();
+        let copy = self.image().topic(topic).and_then(|it| mirrors.topic(it.id));
+        copy.and_then(|copy| mirrors.get(&copy.mirror)).is_some_and(|mirror| !mirror.should_copy_rules)
+    }
+
+    /// Returns a finding if `grant` would open a topic that another mirror copies with `--no-acls`, either directly or
+    /// by making its user an administrator.
+    fn unprotected_copy_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
+        let mut opened = match grant.resource_type {
+            ResourceType::Topic => topics.covered_by(grant, TopicOrigin::Copied),
+            _ if is_administrative(grant) => topics.names(TopicOrigin::Copied).collect(),
+            _ => return None,
+        };
+        opened.retain(|name| self.is_copied_without_acls(name));
+        if opened.is_empty() || topics.is_declared_standby() {
+            return None;
+        }
+        let sentence = format!(
+            "This ACL is not copied, because it would open {}, which another mirror copies with --no-acls: {grant}. \
+             `highwater acl allow` sets it here, and --acls on that mirror lets it follow.",
+            format_name_list(&opened)
+        );
+        let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+        let mut own = self.topics_lacking(grant, topics, TopicOrigin::Copied);
+        own.retain(|name| !opened.contains(name));
+        Some(if own.is_empty() { finding } else { finding.with_topics(own).needing(Decision::Acls) })
     }
 
     /// Returns the topics of this origin that `acl` covers, and that have no equivalent ACL on their own name.

@@ -6,7 +6,8 @@ use crate::following::commit_records;
 use crate::history::replace_mirror;
 use crate::source::{CLUSTER, TOPIC};
 use highwater_core::metadata::{
-    ConfigResource, CopiedRule, Mirror, MirrorOptions, MirrorRecord, QuotaEntity, Record, SourceRecord,
+    ConfigResource, CopiedRule, Mirror, MirrorOptions, MirrorRecord, MirrorTopic, QuotaEntity, Record,
+    SourceRecord,
 };
 use highwater_core::security::{Acl, Operation, Permission, ResourceType, SecurityRecord};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
@@ -473,4 +474,17 @@ fn a_mirror_whose_only_topic_is_taken_grants_nothing_on_the_cluster() {
     fixture.follow(&SourceCatalog { acls, ..fixture.source.catalog() });
     assert!(!fixture.image.security().acls.contains(&admin));
     check_later_stage(&mut fixture, std::slice::from_ref(&admin), std::slice::from_ref(&admin));
+}
+
+#[test]
+fn a_mirror_does_not_open_a_topic_that_another_one_copies_without_acls() {
+    let mut fixture = first_stage(&[]);
+    fixture.commit(plan::create(&fixture.image, "other", &Mirror { should_copy_rules: false, ..mirror() }));
+    let id = fixture.id(0).topic_id;
+    let copy =
+        MirrorTopic { mirror: "other".to_owned(), ..(**fixture.image.mirrors().topic(id).unwrap()).clone() };
+    commit_records(&mut fixture, vec![Record::Mirror(MirrorRecord::Topic(id, Some(Box::new(copy))))]);
+    let findings =
+        check_later_stage(&mut fixture, &[grant("*"), grant(TOPIC), grant(LATER)], &[grant(LATER)]);
+    assert!(findings.contains("another mirror copies with --no-acls"), "{findings}");
 }
