@@ -405,12 +405,14 @@ impl SyncDraft<'_> {
         access: &AccessComparison<'_>,
     ) -> MirrorFinding {
         const CAUSE: &str = "The source has removed this ACL, and it stays for the applications here";
-        if acl.permission == Permission::Deny
-            && let Some(finding) = access.decision(acl, CAUSE)
-        {
-            return finding;
+        if acl.permission == Permission::Deny {
+            let cause = "The source has removed this ACL, and it still protects this cluster";
+            let sentence = format!("{cause}: {acl}. To lift that protection, run `highwater acl remove`.");
+            return access
+                .decision(acl, cause)
+                .unwrap_or_else(|| MirrorFinding::new(FindingVerdict::Note, sentence));
         }
-        if acl.permission == Permission::Allow && topics.covers_only_missing_topics(self.image(), acl) {
+        if topics.covers_only_missing_topics(self.image(), acl) {
             let sentence = format!(
                 "The source has removed this ACL, and its promoted topics have been deleted here: {acl}. \
                  Unless you are recreating one of them, run `highwater acl remove`."
@@ -419,10 +421,10 @@ impl SyncDraft<'_> {
         }
         let exposed = topics.exposed_by(self.image(), acl);
         let sentence = format!("{CAUSE}: {acl}. If none of them needs it, `highwater acl remove` ends it.");
-        if acl.permission != Permission::Allow || exposed.is_empty() {
+        if exposed.is_empty() {
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
-            let needs_decision = acl.permission == Permission::Allow
-                && (acl.resource_type != ResourceType::Topic || topics.is_used_after_migration(acl));
+            let needs_decision =
+                acl.resource_type != ResourceType::Topic || topics.is_used_after_migration(acl);
             return if needs_decision { finding.needing(Decision::Acls) } else { finding };
         }
         let sentence = format!("{sentence} It also affects topics that are still copied.");
