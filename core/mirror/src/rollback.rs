@@ -342,7 +342,6 @@ pub fn save_target_offsets(
         }
         entries.extend(copied_offsets_in_promoted_topics(image, group));
     }
-    records.extend(save_within_limit(image, &entries));
     for (cluster_id, name) in topics.iter().filter_map(|id| source_and_name(image, *id)) {
         if image.mirrors().history().has_unsaved_offsets(&cluster_id, &name) {
             records.push(source_record(SourceRecord::Rule(
@@ -352,6 +351,8 @@ pub fn save_target_offsets(
             )));
         }
     }
+    // This comes last, because it may mark the same topics again.
+    records.extend(save_within_limit(image, &entries));
     records
 }
 
@@ -436,7 +437,8 @@ fn shared_offsets(image: &MetadataImage, id: TopicId, offsets: &PartitionOffsets
         .collect()
 }
 
-/// Plans to save `entries`, and to evict the oldest offsets beyond `SAVED_BYTES_MAX`.
+/// Plans to save `entries`, and to evict the oldest offsets beyond `SAVED_BYTES_MAX`. Marks the topics that lose offsets
+/// which await a restore, so that the next copy reports the loss.
 fn save_within_limit(image: &MetadataImage, entries: &[(SavedOffsetsKey, SavedOffsets)]) -> Vec<Record> {
     if entries.is_empty() {
         return Vec::new();
@@ -448,15 +450,22 @@ fn save_within_limit(image: &MetadataImage, entries: &[(SavedOffsetsKey, SavedOf
     all.sort_by_key(|(_, saved)| Reverse(saved.saved_at));
     let mut records = Vec::new();
     let mut bytes = 0;
+    let mut incomplete = SortedSet::new();
     for (key, saved) in all {
         let record = source_record(SourceRecord::Offsets(key.clone(), Some(saved.clone())));
         bytes += record.encode().len();
         if bytes > SAVED_BYTES_MAX {
             records.extend(history.offsets(key).map(|_| removal_record(key)));
+            if key.origin == CommitOrigin::Target && saved.state == SavedOffsetsState::Pending {
+                incomplete.insert((&key.cluster_id, &saved.topic));
+            }
         } else if new.contains_key(&key) {
             records.push(record);
         }
     }
+    records.extend(incomplete.into_iter().map(|(cluster_id, topic)| {
+        source_record(SourceRecord::Rule(cluster_id.clone(), CopiedRule::UnsavedOffsets(topic.clone()), true))
+    }));
     records
 }
 

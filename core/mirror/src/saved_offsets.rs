@@ -103,7 +103,8 @@ fn unsaved_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
-            "the offsets in the deleted copy are lost, because a coordinator did not answer. {RESET_REMEDY}"
+            "offsets in the deleted copy are lost, because a coordinator did not answer or the history was full. \
+             {RESET_REMEDY}"
         );
         let finding = MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text);
         let needs_decision = is_migrating(image, mirror, topic);
@@ -394,7 +395,8 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
     if !unsaved.is_empty() {
         let topics = format_name_list(&unsaved);
         notes.push(format!(
-            "A coordinator did not answer, so no offsets are saved in {topics}. {RESET_REMEDY}"
+            "A coordinator did not answer or the history is full, so no offsets are saved for some or all groups in \
+             {topics}. {RESET_REMEDY}"
         ));
     }
     notes

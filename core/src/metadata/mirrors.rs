@@ -179,7 +179,7 @@ pub enum CopiedRule {
     MigratedName(String),
     /// The `--exclude-acls` pattern of a deleted mirror.
     ExcludedAcls(String),
-    /// The name of a copy that was deleted while its groups' offsets could not be read.
+    /// The name of a copy that was deleted while its groups' offsets could not be read, or whose offsets exceeded the history's limit.
     UnsavedOffsets(String),
     /// A grant of the source that may be this cluster's own: `mirror forget` has left it to this cluster, or both
     /// clusters had it without a mirror copying it. No mirror removes it, but it blocks a promotion if the source has

@@ -220,3 +220,18 @@ fn a_rehearsal_leaves_no_lost_offsets_once_the_group_follows_the_source() {
         image.replayed(&saved_offsets::discard_reverted(TargetOffsets { image, groups: &groups, ..target }));
     assert!(saved_offsets::findings(&image, MIRROR_NAME, FindingVerdict::Pending).is_empty());
 }
+
+#[test]
+fn offsets_beyond_the_size_limit_are_reported_as_unsaved() {
+    let mut fixture = caught_up_mirror(source_with_batches(1, 10));
+    let id = fixture.id(0).topic_id;
+    let mut groups = groups_at(&fixture, 5);
+    let offsets = &mut groups.get_mut("workers").unwrap().topics.get_mut(&id).unwrap().offsets;
+    offsets.insert(PartitionIndex(0), (Offset(5), "x".repeat(5 << 20)));
+    // A deletion saves the offsets twice.
+    for _ in 0..2 {
+        let records = rollback::save_target_offsets(&fixture.image, &[id], &groups, time_at(0).wall);
+        commit_records(&mut fixture, records);
+        assert!(fixture.image.mirrors().history().has_unsaved_offsets(CLUSTER, TOPIC));
+    }
+}
