@@ -203,7 +203,8 @@ pub enum CopiedRule {
     FailedOverName(String),
     /// The name of a topic that the source deleted while it was being copied. Its failover moves no application.
     RetiredName(String),
-    /// Marks a mirror that the operator has declared with `--standby`. Requires metadata format level 8.
+    /// Marks a mirror that the operator has declared with `--standby`. In a [`SourceHistory`], it records that a deleted
+    /// mirror had the flag, and ends with the next promotion. Requires metadata format level 8.
     Standby,
     /// The name of a topic whose mirror had `--no-acls` when the topic last became writable. This variant and the next
     /// occur only in a [`SourceHistory`].

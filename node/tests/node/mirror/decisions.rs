@@ -219,3 +219,17 @@ fn turning_off_acls_reports_the_copied_grants() {
         assert!(new.assert_output("mirror promote old", 1, "--accept acls").contains("gone"));
     });
 }
+
+#[test]
+fn a_mirror_that_replaces_a_standby_warns_until_it_is_one() {
+    const WARNING: &str = "An earlier mirror of this source had --standby";
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        let create = format!("mirror create old --from {} --wait", old.address);
+        new.run_ok(&format!("{create} --standby"));
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.assert_output(&create, 0, WARNING);
+        new.assert_output("mirror verify old", 0, WARNING);
+        assert!(!new.run_ok(&format!("{create} --standby")).contains(WARNING));
+    });
+}
