@@ -1,7 +1,7 @@
 //! Decides which cluster controls an ACL or a schema subject, from the topics that it concerns.
 
 use crate::catalog::SourceCatalog;
-use highwater_core::metadata::{CopiedRule, MetadataImage};
+use highwater_core::metadata::{CopiedRule, MetadataImage, Topic};
 use highwater_core::replica::is_promoted;
 use highwater_core::security::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -75,6 +75,11 @@ impl OtherSources {
     }
 }
 
+/// Whether a promotion or a failover has made `topic` writable. Its leader epochs show that even without a history.
+pub(crate) fn was_promoted(topic: &Topic) -> bool {
+    topic.partitions.values().any(|partition| is_promoted(partition.leader_epoch))
+}
+
 /// The cluster that controls an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AclOwner {
@@ -118,8 +123,7 @@ impl TargetTopics {
                         if copy.phase.is_writable() { TopicOrigin::Promoted } else { TopicOrigin::Copied };
                 }
                 None if mirrors.history().topic(topic.id).is_none() => {
-                    let was_promoted = topic.partitions.values().any(|it| is_promoted(it.leader_epoch));
-                    forgotten_promotions.extend(was_promoted.then(|| topic.name.to_string()));
+                    forgotten_promotions.extend(was_promoted(topic).then(|| topic.name.to_string()));
                 }
                 _ => {}
             }

@@ -11,7 +11,7 @@ use crate::finding::{
     NAME_TAKEN, ONLY_AT_SOURCE, RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING,
     STANDBY_NOTE, STANDBY_SUSPENDED, merge_findings,
 };
-use crate::ownership::{TargetTopics, TopicOrigin};
+use crate::ownership::{TargetTopics, TopicOrigin, was_promoted};
 use crate::saved_settings;
 use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
@@ -21,7 +21,6 @@ use highwater_core::metadata::{
     ConfigResource, Controller, CopiedRule, MetadataImage, Mirror, MirrorOptions, MirrorPhase, MirrorRecord,
     MirrorTopic, PlanContext, Record, SourceRecord, Topic, resource_type,
 };
-use highwater_core::replica::is_promoted;
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{CreatableTopic, CreateTopicsRequest};
@@ -200,6 +199,7 @@ impl SyncDraft<'_> {
     fn report_idle_topics(&mut self, image: &MetadataImage, catalog: &SourceCatalog) {
         let Some(selection) = selection_of(image, self.name) else { return };
         let mirrors = image.mirrors();
+        let came_from_source = |topic: &Topic| mirrors.topic(topic.id).is_some() || was_promoted(topic);
         for topic in catalog.topics.iter().filter_map(|source| image.topic(&source.name)) {
             // The catalog includes the mirror's topics even if they are no longer selected.
             if !matches!(selection.decide_topic(&topic.name, false), TopicDecision::Copied) {
@@ -213,6 +213,12 @@ impl SyncDraft<'_> {
                     format!("it is paused. `highwater mirror resume {}` resumes it.", copy.mirror)
                 }
                 Some(_) => continue,
+                None if !came_from_source(topic) => {
+                    format!(
+                        "this cluster has its own topic of that name. {} leaves it out.",
+                        self.exclude_command()
+                    )
+                }
                 None => format!(
                     "it is writable here. That is expected after a real failover. After a rehearsal, `highwater topic \
                      delete TOPIC` here discards it and its records so that it is copied again, or {} leaves it out.",
@@ -331,7 +337,7 @@ impl SyncDraft<'_> {
         {
             return self.add_topic_finding(FindingVerdict::Excluded, name, MOVED_EARLIER);
         }
-        let advice = if topic.partitions.values().any(|state| is_promoted(state.leader_epoch)) {
+        let advice = if was_promoted(topic) {
             "It was promoted, so it may have records that exist nowhere else. If you have rolled the migration \
              back and saved those records, delete the topic here, and it is copied again. Otherwise, leave"
         } else if mirror_topic.is_some() {

@@ -233,3 +233,14 @@ fn a_mirror_that_replaces_a_standby_warns_until_it_is_one() {
         assert!(!new.run_ok(&format!("{create} --standby")).contains(WARNING));
     });
 }
+
+#[test]
+fn a_standby_does_not_advise_deleting_a_topic_that_it_never_copied() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.run_ok("topic create orders");
+        new.run(&format!("mirror create old --from {} --standby", old.address), "");
+        let report = new.assert_output("mirror verify old", 1, "has its own topic of that name");
+        assert!(!report.contains("After a rehearsal"), "{report}");
+    });
+}
