@@ -46,7 +46,8 @@ pub struct TruncationContext<'a> {
 
 /// Plans `mirror resume`, which ends a pause and makes stopped partitions try again. `truncation` is `Some` for
 /// `resume --truncate`, which also drops the copied records that prevent a partition from continuing. Rejects a
-/// scope that lists topics while the entire mirror is paused, and the truncation of a tiered topic.
+/// scope that lists topics while the entire mirror is paused, one that lists only writable topics, and the truncation of a
+/// tiered topic.
 pub fn resume(
     image: &MetadataImage,
     scope: &MirrorScope,
@@ -61,13 +62,18 @@ pub fn resume(
             scope.mirror
         )));
     }
+    let topics = topics_in_scope(image, scope)?;
+    if !scope.topics.is_empty() && topics.iter().all(|(_, copy)| copy.phase.is_writable()) {
+        return Err(MirrorRejection::invalid(format!(
+            "Nothing is resumed, because a mirror never copies to a writable topic: {}. To copy it again, see \"Roll \
+             back\" in docs/migration-stages.md.",
+            super::format_name_list(&scope.topics)
+        )));
+    }
     if mirror.is_paused {
         records.push(mirror_record(&scope.mirror, Mirror { is_paused: false, ..mirror.clone() }));
     }
-    for (topic, mirror_topic) in topics_in_scope(image, scope)?
-        .into_iter()
-        .filter(|(_, mirror_topic)| !mirror_topic.phase.is_writable())
-    {
+    for (topic, mirror_topic) in topics.into_iter().filter(|(_, copy)| !copy.phase.is_writable()) {
         // A topic cannot lose partitions, so the mirror topic is deleted and created again.
         let source = truncation.and_then(|truncation| truncation.catalog.topic(&topic.name));
         if source.is_some_and(|source| {

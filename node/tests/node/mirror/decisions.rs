@@ -244,3 +244,13 @@ fn a_standby_does_not_advise_deleting_a_topic_that_it_never_copied() {
         assert!(!report.contains("After a rehearsal"), "{report}");
     });
 }
+
+#[test]
+fn resuming_a_promoted_topic_is_refused() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.assert_output("mirror resume old orders", 1, "Roll back");
+    });
+}
