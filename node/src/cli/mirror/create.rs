@@ -172,7 +172,8 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let previous =
             known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
         let (mut mirror, options) = args.definition(known)?;
-        let ends_no_exclusion = !args.end_exclusion.is_empty() && options == known_options;
+        let should_copy_excluded_acls = args.selection.ends_all_exclusions()
+            || (!args.end_exclusion.is_empty() && options == known_options);
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {
@@ -207,7 +208,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let mut notes = controller::notes(controller::send(&client, &command).await?)?;
         let inherited_exclusion = notes
             .iter()
-            .find(|note| ends_no_exclusion && note.starts_with(EXCLUDED_BY_OTHER_MIRROR))
+            .find(|note| should_copy_excluded_acls && note.starts_with(EXCLUDED_BY_OTHER_MIRROR))
             .cloned();
         if args.wait {
             // The wait ends with the outcome of each restore.
@@ -220,7 +221,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         output.print(&created, human)?;
         if let Some(reason) = inherited_exclusion {
             return Err(CliError::new(format!(
-                "--end-exclusion ends only this mirror's own exclusions\n  {reason}"
+                "--end-exclusion and --no-exclusions end only this mirror's own exclusions\n  {reason}"
             )));
         }
         if args.wait {

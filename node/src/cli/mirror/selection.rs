@@ -54,6 +54,11 @@ pub(super) struct SelectionArgs {
 }
 
 impl SelectionArgs {
+    /// Whether the flags ask for a mirror that excludes no ACL.
+    pub(super) const fn ends_all_exclusions(&self) -> bool {
+        self.no_exclusions && self.exclude_acls.is_empty()
+    }
+
     /// Applies the given flags to `mirror` and `options`, and compiles the resulting patterns.
     pub(super) fn apply(
         &self,

@@ -211,7 +211,9 @@ fn create_fails_if_a_pause_or_another_mirrors_exclusion_defeats_its_flags() {
         old.run_ok("acl allow --user legacy --operation read --group legacy");
         complete_stage(old, new, "orders --exclude-acls legacy");
         start_stage(old, new, "refunds");
-        new.assert_output("mirror create old --end-exclusion legacy", 1, "only this mirror's own exclusions");
+        for flag in ["--end-exclusion legacy", "--no-exclusions"] {
+            new.assert_output(&format!("mirror create old {flag}"), 1, "only this mirror's own exclusions");
+        }
         new.run_ok("mirror pause old");
         new.run_ok("topic delete refunds");
         new.assert_output("mirror create old --topics ref* --wait", 1, "and the copy is paused");
