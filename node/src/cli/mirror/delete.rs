@@ -88,6 +88,9 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             let names = Vec::from_iter(all.iter().map(|mirror| &mirror.name));
             note(format!("these mirrors exist, and are not deleted: {}", format_name_list(&names)));
         }
+        if all.is_empty() {
+            note("this cluster has no mirrors; -b HOST:PORT names the cluster that has the copy");
+        }
         let should_compare =
             known.is_some_and(|it| !it.topics.is_empty() && (args.delete_topics || it.copies().is_empty()));
         // A comparison also copies the last offsets of groups, and may create copies.
