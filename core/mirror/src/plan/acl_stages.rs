@@ -302,19 +302,30 @@ impl SyncDraft<'_> {
             && !exclusions.iter().any(|pattern| matches_acl(pattern, denial))
     }
 
-    /// Makes the denials that an operator deleted before a rollback count as new, as they do for a later mirror.
+    /// Makes the denials that an operator deleted before a rollback, or before the stage of their topics, count as new,
+    /// as they do for a later mirror.
     pub(super) fn forget_deleted_denials(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
         for acl in source_acls.iter().filter(|acl| acl.permission == Permission::Deny) {
             if self.mirror.is_paused || self.is_full() {
                 break;
             }
             let is_deleted = self.was_copied(acl) && !self.image().security().acls.contains(acl);
-            if is_deleted && topics.affects_repeated_copy(acl) && !topics.is_used_after_migration(acl) {
+            let is_needed_again = || topics.affects_repeated_copy(acl) || self.awaits_first_copy(acl, topics);
+            if is_deleted && is_needed_again() && !topics.is_used_after_migration(acl) {
                 let rule = CopiedRule::Acl(acl.clone());
                 self.copied_rules.remove(&rule);
                 self.records.push(self.rule_record(rule, false));
             }
         }
+    }
+
+    /// Whether `acl` covers a topic that is about to be copied for the first time, and no existing copy. An operator
+    /// who deleted the ACL while its topics were missing has not decided to open their records.
+    fn awaits_first_copy(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+        let is_first_copy =
+            |name: &&str| !self.inherited_rules.contains(&CopiedRule::DeletedCopy((*name).to_owned()));
+        topics.covered_by(acl, TopicOrigin::Planned).iter().any(is_first_copy)
+            && topics.covered_by(acl, TopicOrigin::Copied).is_empty()
     }
 
     pub(super) fn exclusions_of_other_stages(&self) -> Vec<Pattern> {

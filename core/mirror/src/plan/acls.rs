@@ -237,8 +237,11 @@ impl SyncDraft<'_> {
         const CAUSE: &str = "This ACL was deleted here";
         let is_decided = acl.permission == Permission::Deny
             && self.inherited_rules.contains(&CopiedRule::AppliedBlock(acl.clone()));
+        // Only the deletion of a grant that a promoted topic had too is known to be a deliberate revocation.
+        let is_revocation = acl.permission == Permission::Allow && topics.is_used_after_migration(acl);
+        let may_precede_stage = topics.has_topic_in_use() && !is_revocation;
         match access.decision(acl, CAUSE) {
-            Some(finding) if access.has_earlier_attempt && !is_decided => finding,
+            Some(finding) if (access.has_earlier_attempt || may_precede_stage) && !is_decided => finding,
             Some(finding) if topics.has_topic_in_use() && !is_decided => {
                 let text = format!(
                     "{CAUSE}: {acl}. Access to {} therefore differs from the source. If that is not intended, set the \

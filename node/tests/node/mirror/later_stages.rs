@@ -52,6 +52,26 @@ fn a_later_stage_names_the_topics_that_lack_a_deleted_grant() {
 }
 
 #[test]
+fn acls_that_were_deleted_before_their_stage_return_or_need_a_decision() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --user eve --operation all --topic *");
+        old.run_ok("acl allow --user shop --operation write --topic refunds");
+        old.run_ok("acl deny --user eve --operation read --topic refunds");
+        old.run_ok("acl deny --user eve --operation delete --topic *");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        new.run_ok("acl remove --topic refunds");
+        new.run_ok("acl remove --permission deny --user eve");
+        start_stage(old, new, "refunds");
+        new.assert_output("acl explain --user eve --operation read --topic refunds", 0, "deny read");
+        let refusal =
+            new.assert_output("mirror promote old", 1, "deleted here: allow write on topic \"refunds\"");
+        assert!(refusal.contains("deleted here: deny delete on every topic"), "{refusal}");
+    });
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
