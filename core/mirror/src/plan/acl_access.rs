@@ -177,7 +177,7 @@ impl<'a> AccessComparison<'a> {
 }
 
 /// Returns the command that removes `grant`.
-fn removal_command(grant: &Acl) -> String {
+pub(super) fn removal_command(grant: &Acl) -> String {
     let resource = match grant.resource_type {
         ResourceType::Cluster => "--cluster".to_owned(),
         ResourceType::Topic => format!("--topic {}", shell_quote(&grant.name)),

@@ -5,11 +5,13 @@
 //! controls. It limits a grant on the cluster to the operations that applications use, because an administrator can
 //! open any topic.
 
+use super::acl_access::removal_command;
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
+use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use highwater_core::metadata::CopiedRule;
-use highwater_core::security::{Acl, Operation, Permission, ResourceType};
+use highwater_core::security::{Acl, Authorizer, Operation, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 
 /// The operations on the cluster that give no control over other users' topics.
@@ -46,6 +48,19 @@ pub(super) fn opens_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
 }
 
 impl SyncDraft<'_> {
+    /// Reports an administrator's `grant` that the source has revoked while no topic is being copied. The user may be
+    /// dismissed, or may be the target's only administrator. No promotion is left to ask which, so `verify` must fail.
+    pub(super) fn revoked_administrator_finding(&self, grant: &Acl) -> MirrorFinding {
+        let sentence = format!(
+            "The source has removed this ACL, and its user still administers this cluster: {grant}. `{}` ends it here. \
+             To keep it, run `highwater mirror create {} --exclude-acls USER`, or delete the mirror.",
+            removal_command(grant),
+            self.name
+        );
+        let is_enforced = Authorizer::from_config(self.context.static_config).is_some();
+        MirrorFinding::new(if is_enforced { FindingVerdict::Differs } else { FindingVerdict::Note }, sentence)
+    }
+
     /// Returns the grants that replace the copied grants which the source no longer has, and which are not `desired`.
     pub(super) fn narrowed_grants(
         &self,

@@ -391,6 +391,8 @@ impl SyncDraft<'_> {
                      If none of them does, `highwater acl remove` ends it."
                 );
                 MirrorFinding::new(FindingVerdict::Note, sentence)
+            } else if !is_excluded && is_administrative(acl) && !topics.is_copying() {
+                self.revoked_administrator_finding(acl)
             } else {
                 self.withheld_removal_finding(acl, topics, access)
             };

@@ -72,6 +72,25 @@ fn acls_that_were_deleted_before_their_stage_return_or_need_a_decision() {
 }
 
 #[test]
+fn verify_fails_while_a_revoked_administrator_stays_between_stages() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --user leaver --user ops --operation all --cluster");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        for (user, remedy) in
+            [("leaver", "acl remove --user leaver"), ("ops", "mirror create old --exclude-acls ops")]
+        {
+            old.run_ok(&format!("acl remove --user {user}"));
+            new.assert_output("mirror verify old", 1, "its user still administers this cluster");
+            new.run_ok(remedy);
+            new.run_ok("mirror verify old");
+        }
+        assert!(new.run_ok("acl list").contains("ops"));
+    });
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
