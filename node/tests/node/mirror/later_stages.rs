@@ -86,6 +86,7 @@ fn verify_fails_while_a_revoked_administrator_stays_between_stages() {
             new.run_ok(remedy);
             new.run_ok("mirror verify old");
         }
+        new.assert_output("mirror verify old", 0, "the notes list differences in access");
         assert!(new.run_ok("acl list").contains("ops"));
     });
 }

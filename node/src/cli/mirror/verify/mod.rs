@@ -21,6 +21,7 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::copy::check_cluster;
+use highwater_mirror::decision::Decision;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{
     FindingVerdict, MirrorFinding, drop_past_decisions, escalate_for_standby, merge_findings,
@@ -75,6 +76,9 @@ struct Verified {
     /// The number of notes that `promote` would refuse without a decision.
     #[serde(skip)]
     open_decisions: usize,
+    /// Whether the clusters give different access, even if no promotion is left to ask about it.
+    #[serde(skip)]
+    has_other_access: bool,
 }
 
 #[derive(Serialize)]
@@ -132,6 +136,8 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         }
         findings.extend(findings::already_writable_note(&status));
         let mut verified = Verified::of(&status, &findings);
+        verified.has_other_access =
+            findings::within(&status.findings(), &scope.topics).iter().any(|it| it.decision() == Some(Decision::Acls));
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
         }
@@ -277,6 +283,7 @@ impl Verified {
             groups: status.copied_groups.clone(),
             moved_groups: status.moved_groups.clone(),
             open_decisions: findings.iter().filter(is_open_decision).count(),
+            has_other_access: false,
             found: FindingsReport::of(findings),
         }
     }
@@ -600,6 +607,9 @@ fn human(verified: &Verified) -> String {
                 "no difference in the records, but `promote` needs a decision about {}\n",
                 count(verified.open_decisions as u64, "note", "notes")
             ),
+            0 if verified.has_other_access => {
+                "no difference in the records, but the notes list differences in access\n".to_owned()
+            }
             0 if starts_later => "no difference in the records that both clusters have\n".to_owned(),
             0 => "no difference\n".to_owned(),
             behind => {
