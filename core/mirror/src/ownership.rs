@@ -101,6 +101,8 @@ pub struct TargetTopics {
     has_migrated: bool,
     /// Whether a topic with a promoted name exists.
     has_promoted_topic: bool,
+    /// Whether a mirror without `--standby` has deleted a copy, or copies a topic for the second time.
+    has_repeated_attempt: bool,
     /// The topics that were promoted from a source that the metadata no longer names.
     forgotten_promotions: SortedSet<String>,
     traces: FailoverTraces,
@@ -134,9 +136,15 @@ impl TargetTopics {
         let has_promoted_topic = origins
             .iter()
             .any(|(name, origin)| *origin == TopicOrigin::Promoted && image.topic(name.as_str()).is_some());
+        let has_repeated_attempt = mirrors.iter().any(|(name, mirror)| {
+            mirror.cluster_id == cluster_id
+                && !mirrors.is_standby(name)
+                && mirrors.rules_of(name).any(|rule| *rule == CopiedRule::RepeatedCopy)
+        });
         Self {
             origins,
             has_promoted_topic,
+            has_repeated_attempt,
             earlier_stages,
             has_migrated: mirrors.has_migrated_from(cluster_id),
             forgotten_promotions,
@@ -296,13 +304,24 @@ impl TargetTopics {
     /// leave topics behind, which then look like the target's own. `subject` has no context prefix.
     pub fn is_subject_left_by_rollback(&self, subject: &str) -> bool {
         let is_retained_for_own_topics = self.is_registry_following() && self.may_have_own_applications();
-        (self.is_rolled_back() || is_retained_for_own_topics) && self.origin_of_subject(subject).is_none()
+        (self.is_rolled_back() || is_retained_for_own_topics) && self.is_subject_unattributed(subject)
+    }
+
+    /// Whether a subject names no topic of the target. `subject` has no context prefix.
+    pub fn is_subject_unattributed(&self, subject: &str) -> bool {
+        self.origin_of_subject(subject).is_none()
+    }
+
+    /// Whether a subject that only the target has may be left from an earlier attempt, and no promoted topic or other
+    /// source can need it.
+    pub const fn may_have_leftover_subjects(&self) -> bool {
+        self.has_repeated_attempt && !self.has_topic_in_use() && !self.serves_other_source()
     }
 
     /// Whether a subject names no topic, so that both promoted topics and copies may use it. `subject` has no context
     /// prefix.
     pub fn is_subject_shared_by_stages(&self, subject: &str) -> bool {
-        self.has_promoted_topic && self.origin_of_subject(subject).is_none()
+        self.has_promoted_topic && self.is_subject_unattributed(subject)
     }
 
     /// Whether a version that the target lacks may have been permanently deleted after a promotion from this source.

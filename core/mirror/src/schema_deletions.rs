@@ -2,6 +2,7 @@
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::TargetTopics;
 use crate::plan::format_name_list;
 
 /// A version of a shared subject that only one cluster has deleted, although all promoted topics have been deleted.
@@ -83,6 +84,21 @@ pub fn deleted_subjects_finding(subjects: &[String]) -> Option<MirrorFinding> {
         );
         MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
     })
+}
+
+/// Reports the live `subjects` that name no topic, and that only the target has. Nothing records which subjects a
+/// mirror has copied, so one that the source has purged since looks like one of the target's own.
+pub fn target_only_subjects_finding(subjects: &[String], topics: &TargetTopics) -> Option<MirrorFinding> {
+    if subjects.is_empty() {
+        return None;
+    }
+    let text = format!(
+        "Only this cluster's schema registry has these subjects: {}. If the source has deleted one, or a trial has left \
+         it, run `highwater schema delete SUBJECT` here. Its records then still decode.",
+        format_name_list(subjects)
+    );
+    let finding = MirrorFinding::new(FindingVerdict::Note, text);
+    Some(if topics.may_have_leftover_subjects() { finding.needing(Decision::Schemas) } else { finding })
 }
 
 /// Returns the note about a `conflict` in a subject of `topic`, which the mirror leaves out. If copied records might

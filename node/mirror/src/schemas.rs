@@ -19,7 +19,7 @@ pub use highwater_mirror::promotion::NewerVersions;
 use highwater_mirror::promotion::registry_mode_finding;
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
-    deferred_conflict_finding, deleted_subjects_finding, unresolved_ids_finding,
+    deferred_conflict_finding, deleted_subjects_finding, target_only_subjects_finding, unresolved_ids_finding,
 };
 pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
 use highwater_mirror::selection::is_topic_left_out;
@@ -67,6 +67,8 @@ pub struct SchemaReport {
     pub leftover_deletions: Vec<LeftoverDeletion>,
     /// The subjects that several stages may use, and that only the target has soft-deleted entirely.
     pub deleted_subjects: Vec<String>,
+    /// The live subjects that name no topic of the target, and that the source lacks.
+    pub target_only_subjects: Vec<String>,
     /// The deletions that may affect the clients of another stage.
     pub staged_deletions: StagedDeletions,
     /// The source's ids that do not denote the same schema in the target, each with its subject.
@@ -384,6 +386,7 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
         copied_levels: _,
         leftover_deletions,
         deleted_subjects,
+        target_only_subjects,
         staged_deletions,
         unresolved_ids,
         deviations,
@@ -397,8 +400,9 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
             description: format!("{more} more subjects are not copied."),
         });
     }
-    let mode_finding =
-        restrictive_mode.and_then(|mode| registry_mode_finding(&mirrors.host.image(), &run.name, &mode));
+    let image = mirrors.host.image();
+    let mode_finding = restrictive_mode.and_then(|mode| registry_mode_finding(&image, &run.name, &mode));
+    let topics = TargetTopics::new(&image, &run.mirror.cluster_id);
     let mut state = run.schemas.state.lock();
     for conflict in conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)) {
         tracing::warn!(mirror = run.name, "{}", conflict.description);
@@ -408,6 +412,7 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
     state.decisions.extend(level_differences.iter().map(LevelDifference::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
     state.decisions.extend(deleted_subjects_finding(&deleted_subjects));
+    state.decisions.extend(target_only_subjects_finding(&target_only_subjects, &topics));
     state.decisions.extend(mode_finding);
     state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
     state.notes = staged_deletions.findings();

@@ -109,7 +109,12 @@ impl Copier {
         let unresolved_ids = self.unresolved_ids(&incomplete).await?;
         let mut followed = self.followed_deletions();
         followed.retain(|name| !referenced.contains(name) && !failed.contains_key(name));
-        let target_only = self.target_only_subjects().await?;
+        let mut target_only_subjects = self.target_only_subjects().await?;
+        let target_only_versions = self.versions_of_copied_topics(&target_only_subjects).await?;
+        target_only_subjects.retain(|name| {
+            self.import.topics.is_subject_unattributed(subject::split(name).1)
+                && self.topic_of(name).is_none()
+        });
         let mode = self.import.target.mode("").await?;
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
@@ -126,7 +131,7 @@ impl Copier {
             (self.is_compared(name) || self.is_left_by_rollback(name)) && !failed.contains_key(*name)
         });
         let mut newer_versions = Vec::from_iter(compared.filter_map(|name| self.newer_versions(name)));
-        newer_versions.extend(target_only);
+        newer_versions.extend(target_only_versions);
         let mut deleted_subjects = self.deleted_shared_subjects();
         deleted_subjects.retain(|name| !purged.contains(name));
         let mut deviations = self.deviations(&failed);
@@ -140,6 +145,7 @@ impl Copier {
             copied_levels: self.import.copied_levels(&permitted, &kept_levels, &failed),
             leftover_deletions: self.leftover_deletions(),
             deleted_subjects,
+            target_only_subjects,
             staged_deletions: StagedDeletions {
                 purged: Vec::from_iter(purged),
                 referenced: Vec::from_iter(referenced),
@@ -209,15 +215,24 @@ impl Copier {
         self.import.topics.is_subject_left_by_rollback(subject::split(name).1)
     }
 
-    /// Returns the live versions of the subjects that name a copied topic, and that the source lacks.
-    async fn target_only_subjects(&self) -> Result<Vec<NewerVersions>, RegistryError> {
-        let Import { target, desired, .. } = &self.import;
+    /// Lists the target's live subjects that the source lacks.
+    async fn target_only_subjects(&self) -> Result<Vec<String>, RegistryError> {
+        let mut subjects = self.import.target.subjects(Deleted::Hidden).await?;
+        subjects.retain(|name| !self.import.desired.subjects.contains_key(name));
+        Ok(subjects)
+    }
+
+    /// Returns the live versions of those `subjects` that name a copied topic.
+    async fn versions_of_copied_topics(
+        &self,
+        subjects: &[String],
+    ) -> Result<Vec<NewerVersions>, RegistryError> {
         let mut found = Vec::new();
-        for subject in target.subjects(Deleted::Hidden).await? {
-            let topic = self.topic_of(&subject);
-            if topic.is_some() && self.is_compared(&subject) && !desired.subjects.contains_key(&subject) {
-                let versions = target.versions(&subject, Deleted::Hidden).await?;
-                found.push(NewerVersions { subject, topic, versions });
+        for subject in subjects {
+            let topic = self.topic_of(subject);
+            if topic.is_some() && self.is_compared(subject) {
+                let versions = self.import.target.versions(subject, Deleted::Hidden).await?;
+                found.push(NewerVersions { subject: subject.clone(), topic, versions });
             }
         }
         found.retain(|it| !it.versions.is_empty());

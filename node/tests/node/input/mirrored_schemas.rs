@@ -431,6 +431,21 @@ fn a_latest_version_that_the_source_purged_between_attempts_needs_a_decision() {
 }
 
 #[test]
+fn a_shared_subject_that_the_source_purged_between_attempts_needs_a_decision() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders").ok();
+    register(&source, "com.shop.Old", "\"int\"");
+    mirror(&source, &target, "1h");
+    target.run("mirror verify old").ok();
+    target.run("mirror delete old --delete-topics --execute").ok();
+    purge(&source, "com.shop.Old");
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old").assert_exit(1, &["these subjects: com.shop.Old", "--accept schemas"]);
+    target.run("schema delete com.shop.Old").ok();
+    target.run("mirror promote old").ok();
+}
+
+#[test]
 fn a_version_that_both_registries_got_keeps_both_ids_and_later_versions_follow() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders other").ok();
