@@ -140,6 +140,7 @@ impl MirrorService {
                 rejection
             })?;
         mirror.cluster_id.clone_from(&catalog.cluster_id);
+        plan::check_acls_can_follow(image, name, mirror, &catalog)?;
         if let Some(url) = &mirror.schemas_url
             && image.mirrors().get(name).is_some_and(|it| it.schemas_url != mirror.schemas_url)
             && !crate::schemas::should_copy_schemas(image, name)

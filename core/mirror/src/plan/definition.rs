@@ -4,7 +4,9 @@ use super::{
     MirrorPlanResult, NAME_BYTES_MAX, check_options_supported, find_mirror, format_name_list, history,
     mirror_record, mirrored_topics, topic_record,
 };
+use crate::catalog::SourceCatalog;
 use crate::message::MirrorRejection;
+use crate::ownership::TargetTopics;
 use highwater_core::metadata::{
     CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
     MirrorTopic, PlanContext, Record,
@@ -93,6 +95,26 @@ pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPl
         );
     }
     Ok((records, vec![format!("The mirror {name} existed already, and has the new options now.")]))
+}
+
+/// Rejects an update that turns on the copying of ACLs too late: the target controls the ACLs of writable topics, and
+/// no other topic is or will be copied.
+pub fn check_acls_can_follow(
+    image: &MetadataImage,
+    name: &str,
+    requested: &Mirror,
+    catalog: &SourceCatalog,
+) -> Result<(), MirrorRejection> {
+    let is_turned_on =
+        requested.should_copy_rules && image.mirrors().get(name).is_some_and(|it| !it.should_copy_rules);
+    let has_topics = image.mirrors().topics_of(name).next().is_some();
+    if is_turned_on && has_topics && !TargetTopics::with_catalog(image, name, catalog).is_copying() {
+        return Err(MirrorRejection::invalid(
+            "Nothing is changed, because a mirror copies no ACLs for writable topics. Set them with `highwater acl allow` \
+             and `highwater acl deny`. To copy the ACLs of a later stage, give --acls together with its --topics.",
+        ));
+    }
+    Ok(())
 }
 
 /// Plans to record that `requested` changes a mirror's selection, or follows another stage or attempt.

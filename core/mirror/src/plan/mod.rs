@@ -28,8 +28,8 @@ pub use cutover::{
 };
 pub use defaults::preserve_defaults;
 pub use definition::{
-    DELETED_TOPICS_PREFIX, check_definition, create, declare_standby, delete, deletion_notes, set_options,
-    still_copying_rejection, unfence_command,
+    DELETED_TOPICS_PREFIX, check_acls_can_follow, check_definition, create, declare_standby, delete,
+    deletion_notes, set_options, still_copying_rejection, unfence_command,
 };
 pub(crate) use follow::RECORDS_MAX;
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};

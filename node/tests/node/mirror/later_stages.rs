@@ -92,6 +92,19 @@ fn verify_fails_while_a_revoked_administrator_stays_between_stages() {
 }
 
 #[test]
+fn acls_can_be_turned_on_only_with_a_topic_to_copy() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic refunds");
+        start_stage(old, new, "orders --no-acls");
+        new.run_ok("mirror promote old");
+        new.assert_output("mirror create old --acls", 1, "copies no ACLs for writable topics");
+        start_stage(old, new, "refunds --acls");
+        assert!(new.run_ok("acl list").contains("refunds"));
+    });
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
