@@ -321,6 +321,18 @@ pub fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
     ))
 }
 
+/// Explains why a mirror has no topics, if deleted or existing mirrors have taken the selected ones.
+pub fn empty_mirror_reason(findings: &[MirrorFinding]) -> Option<String> {
+    let taken = Vec::from_iter(findings.iter().filter(|it| it.is_in_other_mirror()).map(ToString::to_string));
+    if taken.is_empty() {
+        return nothing_to_copy(findings);
+    }
+    Some(format!(
+        "{NOTHING_TO_COPY}. {} Select other --topics, or give that mirror's name to change it.",
+        taken.join(" ")
+    ))
+}
+
 /// Removes the demand for a decision from the findings that affect no copy. `topics` has each topic's name, and
 /// whether it is writable.
 pub fn drop_past_decisions<'a>(

@@ -8,8 +8,7 @@ use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, Record};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{
-    FindingVerdict, MirrorFinding, NOTHING_TO_COPY, PREVIEW_NAME, format_findings, merge_findings,
-    nothing_to_copy,
+    FindingVerdict, MirrorFinding, PREVIEW_NAME, empty_mirror_reason, format_findings, merge_findings,
 };
 use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, decode_client_settings};
 use highwater_mirror::plan;
@@ -35,17 +34,6 @@ impl Purpose {
             Self::Standby => plan::declare_standby(image, name),
         }
     }
-}
-
-/// Explains why a mirror without topics has nothing to copy, if existing mirrors have the selected ones.
-fn copied_by_other_mirrors(findings: &[MirrorFinding]) -> Option<String> {
-    let taken = Vec::from_iter(findings.iter().filter(|it| it.is_in_other_mirror()).map(ToString::to_string));
-    (!taken.is_empty()).then(|| {
-        format!(
-            "{NOTHING_TO_COPY}. {} Select other --topics, or give that mirror's name to change it.",
-            taken.join(" ")
-        )
-    })
 }
 
 /// What the controller has read about a requested definition.
@@ -178,7 +166,7 @@ impl MirrorService {
         );
         notes.extend((!removed.is_empty()).then(|| format!("would remove ACLs: {}", removed.join(", "))));
         if after.mirrors().topics_of(name).next().is_none() {
-            notes.splice(..0, nothing_to_copy(&findings).or_else(|| copied_by_other_mirrors(&findings)));
+            notes.splice(..0, empty_mirror_reason(&findings));
         }
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(notes)

@@ -12,7 +12,7 @@ use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{
     EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING,
-    escalate_for_standby, format_findings, nothing_to_copy,
+    empty_mirror_reason, escalate_for_standby, format_findings,
 };
 use highwater_mirror::message::{
     DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope, encode_client_settings,
@@ -267,8 +267,13 @@ async fn wait_for_copy(
     check_selected_topics(selection, &status)?;
     check_schemas(client, &scope.mirror).await?;
     let mut found = status.findings();
-    if status.topics.is_empty() {
-        check_empty_mirror(&scope.mirror, &found)?;
+    if status.topics.is_empty()
+        && let Some(reason) = empty_mirror_reason(&found)
+    {
+        return Err(CliError::new(format!(
+            "{reason}\n  the empty mirror exists until you run `highwater mirror delete {}`",
+            scope.mirror
+        )));
     }
     found.extend(findings::already_writable_note(&status));
     let is_standby = escalate_for_standby(&mut found, &status.copies());
@@ -342,18 +347,6 @@ fn check_selected_topics(selection: &MirrorSelection, status: &MirrorStatus) -> 
     Err(CliError::new(format!(
         "the mirror exists, but does not copy every topic that --topics selects\n  {}",
         reasons.join("\n  ")
-    )))
-}
-
-/// Fails if a mirror has no topics because other mirrors have taken the selected ones.
-fn check_empty_mirror(name: &str, found: &[MirrorFinding]) -> Result<(), CliError> {
-    let taken = Vec::from_iter(found.iter().filter(|it| it.is_in_other_mirror()).map(ToString::to_string));
-    if taken.is_empty() {
-        return nothing_to_copy(found).map_or(Ok(()), |reason| Err(CliError::new(reason)));
-    }
-    Err(CliError::new(format!(
-        "there is nothing to copy{}select other --topics, or run `highwater mirror delete {name}`",
-        findings::section("topics of other mirrors", &taken)
     )))
 }
 
