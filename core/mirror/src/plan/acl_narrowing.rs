@@ -10,7 +10,6 @@ use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
-use highwater_core::metadata::CopiedRule;
 use highwater_core::security::{Acl, Authorizer, Operation, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 
@@ -68,11 +67,7 @@ impl SyncDraft<'_> {
         excluded: &SortedSet<Acl>,
         topics: &TargetTopics,
     ) -> Vec<Acl> {
-        let copied = self.copied_rules.iter().filter_map(|rule| match rule {
-            CopiedRule::Acl(acl) => Some(acl),
-            _ => None,
-        });
-        copied
+        self.copied_acls()
             .filter(|acl| !desired.contains(*acl) && !excluded.contains(*acl))
             .filter_map(|acl| self.narrow_grant(acl, topics))
             .flatten()

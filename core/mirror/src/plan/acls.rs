@@ -187,11 +187,7 @@ impl SyncDraft<'_> {
             .filter(|acl| !exists_in_target(acl))
             .cloned()
             .partition(|acl| self.was_copied(acl));
-        let copied_acls = self
-            .copied_rules
-            .iter()
-            .filter_map(|rule| if let CopiedRule::Acl(acl) = rule { Some(acl) } else { None });
-        let removed = Vec::from_iter(copied_acls.filter(|acl| !desired.contains(*acl)).cloned());
+        let removed = Vec::from_iter(self.copied_acls().filter(|acl| !desired.contains(*acl)).cloned());
 
         for acl in deleted {
             self.findings.push(self.deletion_finding(&acl, topics, &access));
@@ -310,8 +306,7 @@ impl SyncDraft<'_> {
         consumers: &MigratedConsumers,
     ) -> Vec<Acl> {
         let mut retained = Vec::new();
-        for rule in &self.copied_rules {
-            let CopiedRule::Acl(acl) = rule else { continue };
+        for acl in self.copied_acls() {
             let is_removed = !source_acls.contains(acl)
                 && !excluded.contains(acl)
                 && self.image().security().acls.contains(acl);
@@ -342,6 +337,13 @@ impl SyncDraft<'_> {
             Vec::from_iter(retained.iter().map(|acl| retained_grant_finding(acl, topics, consumers)));
         self.findings.extend(findings);
         retained
+    }
+
+    /// Iterates over the ACLs that this mirror has copied or inherited, even if an operator has deleted them since.
+    pub(super) fn copied_acls(&self) -> impl Iterator<Item = &Acl> {
+        self.copied_rules
+            .iter()
+            .filter_map(|rule| if let CopiedRule::Acl(acl) = rule { Some(acl) } else { None })
     }
 
     pub(super) fn was_copied(&self, acl: &Acl) -> bool {
