@@ -191,47 +191,61 @@ impl<'a> TargetOffsets<'a> {
                 comparison.report_other_type(group, &pairs);
                 continue;
             }
-            let mut changed = Vec::new();
-            let mut earlier_source: SortedMap<_, _> =
-                pairs.iter().filter_map(|it| Some((it.topic_id, tracker.source_before_start(it)?))).collect();
-            for (activity, pair) in tracker.observe(*self, &group.id, &pairs).into_iter().zip(pairs) {
-                if pair.target.is_active_locally {
-                    if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id) {
-                        comparison
-                            .conflicts
-                            .entry((group.id.clone(), pair.topic_name.to_owned()))
-                            .or_insert(conflict);
-                    }
-                    let start = comparison.findings.len();
-                    self.check_moved_group(&pair, activity, &mut comparison);
-                    let finding = self.standby_finding(&pair, &comparison.findings[start..]);
-                    comparison.findings.extend(finding);
-                    if self.is_rewound(&pair, activity) || pair.has_worked_behind_source(activity) {
-                        let committed = earlier_source.remove(&pair.topic_id).unwrap_or(pair.committed);
-                        behind.push(GroupTopicOffsets { committed, ..pair });
-                    }
-                } else if let Some(finding) = self.deletion_finding(&pair) {
-                    comparison.moved_groups.insert(group.id.clone());
-                    comparison.findings.push(finding);
-                } else {
-                    changed.extend(self.follow_source(&pair, &mut comparison));
-                    let has_read_late_records =
-                        pair.mirror_topic.is_some() && pair.is_writable() && pair.committed != pair.source;
-                    if activity.is_committing_without_members || has_read_late_records {
-                        comparison.active_groups.insert(group.id.clone());
-                    }
-                }
-            }
-            if !changed.is_empty() {
-                comparison.changes.push(GroupOffsets {
-                    group: group.id.clone(),
-                    is_share: group.is_share,
-                    offsets: changed,
-                });
-            }
+            behind.extend(self.compare_group(group, pairs, tracker, &mut comparison));
         }
         comparison.history_records = save_unreached_source_offsets(self.image, &behind);
         comparison
+    }
+
+    /// Adds the changes and findings for one group's topics to `comparison`. Returns the offsets of the topics in which
+    /// the group's own position is behind the source's.
+    fn compare_group(
+        &self,
+        group: &'a SourceGroup,
+        pairs: Vec<GroupTopicOffsets<'a>>,
+        tracker: &mut GroupOffsetTracker,
+        comparison: &mut OffsetComparison,
+    ) -> Vec<GroupTopicOffsets<'a>> {
+        let mut behind = Vec::new();
+        let mut changed = Vec::new();
+        let mut earlier_source: SortedMap<_, _> =
+            pairs.iter().filter_map(|it| Some((it.topic_id, tracker.source_before_start(it)?))).collect();
+        for (activity, pair) in tracker.observe(*self, &group.id, &pairs).into_iter().zip(pairs) {
+            if pair.target.is_active_locally {
+                if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id) {
+                    comparison
+                        .conflicts
+                        .entry((group.id.clone(), pair.topic_name.to_owned()))
+                        .or_insert(conflict);
+                }
+                let start = comparison.findings.len();
+                self.check_moved_group(&pair, activity, comparison);
+                let finding = self.standby_finding(&pair, &comparison.findings[start..]);
+                comparison.findings.extend(finding);
+                if self.is_rewound(&pair, activity) || pair.has_worked_behind_source(activity) {
+                    let committed = earlier_source.remove(&pair.topic_id).unwrap_or(pair.committed);
+                    behind.push(GroupTopicOffsets { committed, ..pair });
+                }
+            } else if let Some(finding) = self.deletion_finding(&pair) {
+                comparison.moved_groups.insert(group.id.clone());
+                comparison.findings.push(finding);
+            } else {
+                changed.extend(self.follow_source(&pair, comparison));
+                let has_read_late_records =
+                    pair.mirror_topic.is_some() && pair.is_writable() && pair.committed != pair.source;
+                if activity.is_committing_without_members || has_read_late_records {
+                    comparison.active_groups.insert(group.id.clone());
+                }
+            }
+        }
+        if !changed.is_empty() {
+            comparison.changes.push(GroupOffsets {
+                group: group.id.clone(),
+                is_share: group.is_share,
+                offsets: changed,
+            });
+        }
+        behind
     }
 
     /// Whether a moved group lags in a promoted topic because of a reset, and not because it runs at the source.
