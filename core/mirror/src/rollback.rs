@@ -240,7 +240,7 @@ pub(crate) fn is_idle_at_source(image: &MetadataImage, pair: &GroupTopicOffsets<
 }
 
 /// Plans to record the source's offsets of groups whose own position in the target is not ahead of them, so that a later
-/// controller or mirror can tell a reset from a return to the source.
+/// controller or mirror can distinguish a reset from a return to the source.
 pub(crate) fn save_unreached_source_offsets(
     image: &MetadataImage,
     pairs: &[GroupTopicOffsets<'_>],

@@ -103,7 +103,7 @@ fn unsaved_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
-            "offsets in the deleted copy are lost, because a coordinator did not answer or the history was full. \
+            "offsets in the deleted copy are lost, because a coordinator did not respond or the history was full. \
              {RESET_REMEDY}"
         );
         let finding = MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text);
@@ -395,7 +395,7 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
     if !unsaved.is_empty() {
         let topics = format_name_list(&unsaved);
         notes.push(format!(
-            "A coordinator did not answer or the history is full, so no offsets are saved for some or all groups in \
+            "A coordinator did not respond or the history is full, so no offsets are saved for some or all groups in \
              {topics}. {RESET_REMEDY}"
         ));
     }

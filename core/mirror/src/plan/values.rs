@@ -242,7 +242,7 @@ impl SyncDraft<'_> {
         self.findings.push(MirrorFinding::new(verdict, sentence));
     }
 
-    /// Says how a quota or setting that `owner` has only at the source could disturb the clients of promoted topics.
+    /// Describes how a quota or setting that `owner` has only at the source could disturb the clients of promoted topics.
     fn risk_of_new_value(&self, owner: &ValueOwner, topics: &TargetTopics) -> Option<&'static str> {
         match owner {
             ValueOwner::Clients(_) => {

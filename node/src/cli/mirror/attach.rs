@@ -49,6 +49,8 @@ struct Attached<'a> {
     /// Whether this is only a preview.
     dry_run: bool,
     offsets: Vec<AttachedOffset>,
+    #[serde(skip)]
+    has_named_topics: bool,
 }
 
 /// Lets groups follow the source again.
@@ -75,6 +77,7 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
         groups: &args.groups,
         dry_run: args.dry_run.is_set() || !args.execute,
         offsets,
+        has_named_topics: !args.topics.is_empty(),
     };
     output.print(&attached, human)?;
     attached.offsets.iter().filter_map(|offset| points.attach_warning(offset)).for_each(note);
@@ -113,6 +116,11 @@ fn other_mirror_notes(args: &AttachArgs, mirrors: &[MirrorStatus]) -> Vec<String
 
 fn human(attached: &Attached<'_>) -> String {
     let groups = format_name_list(attached.groups);
+    if attached.offsets.is_empty() && attached.has_named_topics {
+        return format!(
+            "nothing to attach: in the named topics, the offsets of {groups} follow the source already"
+        );
+    }
     if attached.offsets.is_empty() {
         return format!(
             "nothing to attach: each selected topic of {groups} follows the source already, or is writable here and keeps \

@@ -166,7 +166,7 @@ pub(super) async fn delete_without_coordinator(
     session.act(NodeAction::Heal).await;
     reassign_coordinator(session, partition, &[1, 2, 3]).await?;
 
-    session.findings.expect(Note, "are lost, because a coordinator did not answer");
+    session.findings.expect(Note, "are lost, because a coordinator did not respond");
     expect_loss(session, GROUP, "none were known to be valid");
     trial.copy(session).await?;
     trial.check(session, &[GROUP], trial.source_offset).await?;
