@@ -105,6 +105,20 @@ fn acls_can_be_turned_on_only_with_a_topic_to_copy() {
 }
 
 #[test]
+fn a_mistyped_stage_and_a_deletion_at_the_source_get_a_hint() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        complete_stage(old, new, "orders");
+        new.assert_output(
+            &format!("mirror create old --from {} --topics refnds", old.address),
+            0,
+            "No topic of the source matches",
+        );
+        old.assert_output("mirror delete old", 0, "this cluster has no mirrors");
+    });
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
