@@ -58,6 +58,10 @@ pub struct SourceCatalog {
     /// releases must decode a catalog.
     #[serde(skip)]
     pub has_promoted_topic: bool,
+    /// Whether the target allows everything on a resource without ACLs, and the source is not known to do so. Not
+    /// serialized, like `has_promoted_topic`.
+    #[serde(skip)]
+    pub may_be_closed_unlike_target: bool,
 }
 
 /// The description of one topic in the source cluster.

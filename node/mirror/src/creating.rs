@@ -189,7 +189,7 @@ impl MirrorService {
         };
         let source =
             self.create_source_client(mirror).map_err(|error| MirrorRejection::invalid(error.to_string()))?;
-        let catalog = source
+        let mut catalog = source
             .catalog(selection, &syncing::copied_topics(image, name))
             .await
             .map_err(unreadable_error)?;
@@ -204,6 +204,7 @@ impl MirrorService {
                 truncate_notes(format_findings(&catalog.missing_permissions, |_| true)).join("\n"),
             ));
         }
+        syncing::compare_default_access(self, &source, &mut catalog, None).await.map_err(unreadable_error)?;
         let checked = self.check_registry(mirror).await;
         let registry_id = checked.map_err(|error| {
             MirrorRejection::invalid(format!("Node {node} cannot read the source's schema registry: {error}"))

@@ -6,9 +6,10 @@
 
 use crate::late_writes::LateWrites;
 use crate::promoting::PromotionAttempts;
-use crate::source::DefaultAccess;
+use crate::source::{DefaultAccess, SourceClient};
 use crate::{MirrorRun, MirrorService, commit_error, groups};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, Record};
+use highwater_core::security::Authorizer;
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
@@ -326,7 +327,7 @@ async fn sync_catalog(
 ) -> Result<Vec<MirrorFinding>, SourceError> {
     let (source, selection) = run.source()?;
     let copied_names = copied_topics(&mirrors.host.image(), &run.name);
-    let catalog = match state.cached_catalog.as_ref().filter(|_| round_kind == SyncRoundKind::Regular) {
+    let mut catalog = match state.cached_catalog.as_ref().filter(|_| round_kind == SyncRoundKind::Regular) {
         Some(last) if last.read_at.elapsed() < last.catalog.refresh_delay() => {
             return Ok(last.findings.clone());
         }
@@ -347,19 +348,16 @@ async fn sync_catalog(
         None => source.catalog(selection, &copied_names).await?,
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
+    let cached_access = match &state.cached_catalog {
+        Some(last) if round_kind == SyncRoundKind::Regular => last.default_access,
+        _ => None,
+    };
+    let default_access = compare_default_access(mirrors, source, &mut catalog, cached_access).await?;
     let catalog = Arc::new(catalog);
     run.syncing.last_round.lock().catalog = Some(catalog.clone());
     let mut findings = apply_catalog(mirrors, &run.name, &catalog).await?;
-    let mut default_access = state.cached_catalog.as_ref().and_then(|last| last.default_access);
     let open = plan::OpenCopies::find(&mirrors.host.image(), mirrors.plan_context(), &run.name);
-    if let Some(open) = open
-        && catalog.acls.is_some()
-    {
-        let access = match default_access {
-            Some(known) if round_kind == SyncRoundKind::Regular => known,
-            _ => source.default_access().await?,
-        };
-        default_access = Some(access);
+    if let Some((open, access)) = open.zip(default_access) {
         findings.extend(match access {
             DefaultAccess::Closed => Some(open.closed_source_finding()),
             DefaultAccess::OpenOrSuperUser | DefaultAccess::Unknown => Some(open.unknown_source_finding()),
@@ -369,6 +367,26 @@ async fn sync_catalog(
     state.cached_catalog =
         Some(CachedCatalog { default_access, catalog, read_at: Instant::now(), findings: findings.clone() });
     Ok(findings)
+}
+
+/// Returns how the source treats a resource without ACLs, and notes in `catalog` whether it may be stricter than the
+/// target. Returns `None` unless the mirror copies ACLs to a target in which such a resource is open.
+pub(crate) async fn compare_default_access(
+    mirrors: &MirrorService,
+    source: &SourceClient,
+    catalog: &mut SourceCatalog,
+    cached: Option<DefaultAccess>,
+) -> Result<Option<DefaultAccess>, SourceError> {
+    if catalog.acls.is_none() || !Authorizer::is_open_by_default(mirrors.plan_context().static_config) {
+        return Ok(None);
+    }
+    let access = match cached {
+        Some(access) => access,
+        None => source.default_access().await?,
+    };
+    catalog.may_be_closed_unlike_target =
+        !matches!(access, DefaultAccess::Open | DefaultAccess::NoAuthorizer);
+    Ok(Some(access))
 }
 
 /// Commits batches of metadata records until the target matches `catalog`, the source's topics, settings, ACLs

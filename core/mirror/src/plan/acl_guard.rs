@@ -45,6 +45,8 @@ pub(super) struct AclGuard<'a> {
     after: Acls,
     /// Whether the target allows everything on a resource without ACLs.
     is_open_by_default: bool,
+    /// Whether the source may deny everything on such a resource.
+    may_source_be_closed: bool,
     withheld_grants: Vec<Acl>,
 }
 
@@ -63,6 +65,7 @@ impl<'a> AclGuard<'a> {
             before: Acls::clone(acls),
             after: Acls::clone(acls),
             is_open_by_default: Authorizer::is_open_by_default(draft.context.static_config),
+            may_source_be_closed: draft.may_source_be_closed,
             withheld_grants: Vec::new(),
         }
     }
@@ -178,6 +181,13 @@ impl<'a> AclGuard<'a> {
     }
 
     fn needed_acl_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
+        if self.would_open_resource(acl) {
+            let sentence = format!(
+                "This ACL no longer follows the source, and stays because a resource without ACLs is open to everybody \
+                 here: {acl}. Give the resource another ACL with `highwater acl allow`, and the mirror removes this one."
+            );
+            return Some(acl_difference_finding(acl, self.topics, sentence));
+        }
         let reason = self.reason_to_keep(acl)?;
         let sentence = format!(
             "This ACL no longer follows the source, and stays because {reason}: {acl}. `highwater acl remove` ends it."
@@ -185,17 +195,20 @@ impl<'a> AclGuard<'a> {
         Some(acl_difference_finding(acl, self.topics, sentence))
     }
 
+    /// Whether the removal of `acl`, which `self.after` already lacks, would open a resource that the source protects.
+    fn would_open_resource(&self, acl: &Acl) -> bool {
+        let mut protected =
+            self.source_acls.iter().chain(self.excluded).filter_map(|it| narrower_by_name(acl, it));
+        self.before.contains(acl)
+            && !is_fence(acl)
+            && self.has_open_resource(acl, &self.after)
+            && (self.may_source_be_closed || protected.any(|it| self.has_open_resource(it, &self.after)))
+    }
+
     /// Says why the target needs `acl`, which `self.after` already lacks.
     fn reason_to_keep(&self, acl: &Acl) -> Option<&'static str> {
         if !self.before.contains(acl) {
             return None;
-        }
-        let mut protected = self.source_acls.iter().filter_map(|it| narrower_by_name(acl, it));
-        if !is_fence(acl)
-            && self.has_open_resource(acl, &self.after)
-            && protected.any(|it| self.has_open_resource(it, &self.after))
-        {
-            return Some("a resource without ACLs is open to everybody here");
         }
         if acl.permission == Allow {
             let is_replaced =

@@ -77,6 +77,7 @@ pub fn follow(
             .collect(),
         is_add_only: image.mirrors().is_add_only(name) && !topics.should_follow_after_failover(),
         is_source_promoted: catalog.has_promoted_topic,
+        may_source_be_closed: catalog.may_be_closed_unlike_target,
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
@@ -141,6 +142,8 @@ pub(super) struct SyncDraft<'a> {
     pub(super) is_add_only: bool,
     /// Whether the source's topics were once copies, perhaps of the target's.
     pub(super) is_source_promoted: bool,
+    /// Whether a resource without ACLs is open to everybody in the target, but perhaps not at the source.
+    pub(super) may_source_be_closed: bool,
     pub(super) records: Vec<Record>,
     pub(super) findings: Vec<MirrorFinding>,
 }

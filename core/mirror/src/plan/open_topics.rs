@@ -1,13 +1,16 @@
 //! Handles a target with `allow.everyone.if.no.acl.found`, which opens every resource without ACLs to everybody. There, a
 //! resource's first grant locks all other users out. `AclGuard` handles the removal of its last one.
 
+use super::acl_overlap::enclosing;
+use super::acls::is_fence;
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::ownership::TargetTopics;
+use crate::ownership::{TargetTopics, TopicOrigin};
 use highwater_core::metadata::{MetadataImage, PlanContext};
 use highwater_core::security::{Acl, Authorizer, PatternType, Resource, ResourceType, WILDCARD};
+use highwater_core::sorted::SortedSet;
 
 /// The topics that a mirror still copies, and that the target's authorizer lets everybody use.
 #[derive(Debug)]
@@ -48,6 +51,43 @@ impl OpenCopies {
 }
 
 impl SyncDraft<'_> {
+    /// Asks for a decision about the copies, and the cluster itself, that everybody may use because an operator has
+    /// excluded or deleted all of the ACLs that protect them at the source.
+    pub(super) fn report_opened_resources(
+        &mut self,
+        source_acls: &SortedSet<Acl>,
+        excluded: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) {
+        if !Authorizer::is_open_by_default(self.context.static_config) || !topics.is_copying() {
+            return;
+        }
+        let image = self.image().clone();
+        let acls = &image.security().acls;
+        let deleted =
+            source_acls.iter().filter(|acl| !acls.contains(acl) && self.was_copied_from_source(acl));
+        let missing = Vec::from_iter(excluded.iter().chain(deleted).filter(|acl| !is_fence(acl)));
+        let covered =
+            SortedSet::from_iter(missing.iter().flat_map(|acl| topics.covered_by(acl, TopicOrigin::Copied)));
+        let open = Vec::from_iter(
+            covered.into_iter().filter(|name| acls.for_resource(Resource::topic(name)).next().is_none()),
+        );
+        let is_cluster_open = missing
+            .iter()
+            .any(|acl| acl.resource_type == ResourceType::Cluster && enclosing(acls, acl).next().is_none());
+        let finding = |resources: &str| {
+            let sentence = format!(
+                "The source's ACLs on {resources} are excluded or deleted here, and this cluster has \
+                 allow.everyone.if.no.acl.found=true, so everybody has all permissions on it. Name its users with \
+                 `highwater acl allow`."
+            );
+            MirrorFinding::new(FindingVerdict::Note, sentence)
+        };
+        let for_topics = open.iter().map(|name| finding(&format!("the topic {name}")).with_topics([name]));
+        let findings = for_topics.chain(is_cluster_open.then(|| finding("the cluster")));
+        self.findings.extend(findings.map(|it| it.needing(Decision::Acls)));
+    }
+
     /// Returns a finding if the new `grant` may lock out the clients of a promoted topic that has no ACLs. Their groups and
     /// transactional ids are unknown, so any wildcard or prefix may cover them.
     pub(super) fn lockout_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {

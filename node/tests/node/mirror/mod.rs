@@ -8,6 +8,7 @@ mod dry_runs;
 mod harness;
 mod later_stages;
 mod leftovers;
+mod open_targets;
 mod producer_blocks;
 mod promotion;
 mod rehearsals;

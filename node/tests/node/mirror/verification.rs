@@ -202,6 +202,8 @@ fn an_exclusion_removes_a_copied_grant_and_keeps_a_copied_denial() {
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     old.run_ok("topic create orders");
     old.run_ok("acl allow --user guest --operation read --group granted");
+    // Without another ACL, the removal would open the group to everybody.
+    new.run_ok("acl allow --user staff --operation read --group gr --prefix");
     old.run_ok("acl deny --user guest --operation read --group denied");
     new.mirror(&old);
     new.assert_output("mirror create old --exclude-acls guest", 0, "removed here: allow read on group");
