@@ -2,10 +2,11 @@
 //! denied before and that the source denies now.
 //!
 //! The other modules judge each ACL alone, and withhold some changes. The remaining ones can then combine into access
-//! that neither cluster gave. The invariant ignores what a fence denies to producers, and excluded deny ACLs.
+//! that neither cluster gave. The invariant ignores what a fence denies to producers, and what an excluded
+//! deny ACL takes from a grant that is not excluded.
 
 use super::acl_overlap::{enclosing, intersect, is_contained, narrower_by_name, split_by_operation};
-use super::acls::{acl_difference_finding, is_fence};
+use super::acls::{acl_difference_finding, is_fence, narrow_to_topic};
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::decision::Decision;
@@ -225,9 +226,13 @@ impl<'a> AclGuard<'a> {
     /// Whether the source allows the requests of `part` that `grant` allows in the target.
     fn is_allowed_at_source(&self, grant: &Acl, part: &Acl) -> bool {
         let mut grants = self.source_acls.iter().chain(self.excluded).filter(|it| it.permission == Allow);
+        // An exclusion that covers both a grant and its restriction is no order to lift only the restriction.
+        let excluded_denials =
+            self.excluded.iter().filter(|it| it.permission == Deny && self.excluded.contains(grant));
         grants.any(|it| it == grant || (it.includes(part) && narrower_by_name(it, part) == Some(part)))
             && self
                 .missing_denials()
+                .chain(excluded_denials)
                 .flat_map(binding_parts)
                 .filter_map(|it| intersect(part, &it))
                 .all(|common| is_contained(&common, &self.after, Deny))
@@ -254,6 +259,39 @@ impl<'a> AclGuard<'a> {
 }
 
 impl SyncDraft<'_> {
+    /// Asks for a decision about each `excluded` grant that the target still has, and that gives access to a copy only
+    /// because the source's denial is excluded too.
+    pub(super) fn report_unrestricted_grants(&mut self, excluded: &SortedSet<Acl>, topics: &TargetTopics) {
+        if Authorizer::from_config(self.context.static_config).is_none() {
+            return;
+        }
+        let image = self.image().clone();
+        let acls = &image.security().acls;
+        let grants =
+            Vec::from_iter(excluded.iter().filter(|acl| acl.permission == Allow && acls.contains(acl)));
+        for denial in excluded.iter().filter(|acl| acl.permission == Deny) {
+            let parts = binding_parts(denial);
+            for grant in &grants {
+                let mut opened = SortedSet::new();
+                for common in parts.iter().filter_map(|part| intersect(part, grant)) {
+                    let copies = topics.covered_by(&common, TopicOrigin::Copied).into_iter();
+                    opened.extend(
+                        copies.filter(|name| !is_contained(&narrow_to_topic(&common, name), acls, Deny)),
+                    );
+                }
+                if opened.is_empty() {
+                    continue;
+                }
+                let sentence = format!(
+                    "This excluded ACL still applies here: {grant}. The source restricts it with an ACL that is excluded \
+                     too: {denial}. `highwater acl deny` adds the restriction, and `highwater acl remove` ends the grant."
+                );
+                let finding = MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(opened);
+                self.findings.push(finding.needing(Decision::Acls));
+            }
+        }
+    }
+
     /// Whether an operator has deleted `acl`, which the target lacks, after a mirror of this source copied it.
     pub(super) fn was_deleted_here(&self, acl: &Acl) -> bool {
         self.was_copied_from_source(acl)

@@ -199,6 +199,7 @@ impl SyncDraft<'_> {
         let withheld = Vec::from_iter(all_source_acls.iter().filter(|acl| !source_acls.contains(*acl)));
         self.track_common_acls(source_acls, &withheld, topics);
         self.report_acl_effects(&desired, topics);
+        self.report_unrestricted_grants(excluded, topics);
         self.report_opened_resources(all_source_acls, excluded, topics);
         self.report_untracked_acls(source_acls, excluded, topics, &access);
         self.report_target_only_acls(source_acls, topics, &access);

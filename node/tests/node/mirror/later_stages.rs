@@ -119,6 +119,30 @@ fn a_mistyped_stage_and_a_deletion_at_the_source_get_a_hint() {
 }
 
 #[test]
+fn excluding_a_denied_user_does_not_open_a_later_stage() {
+    for is_same_mirror in [true, false] {
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("topic create orders refunds");
+            old.run_ok("acl allow --user ANONYMOUS --user ann --operation all --topic *");
+            start_stage(old, new, "orders");
+            new.run_ok("mirror promote old");
+            old.run_ok("acl deny --user ann --operation read --topic *");
+            if is_same_mirror {
+                start_stage(old, new, "refunds");
+            } else {
+                new.run_ok("mirror delete old");
+            }
+            start_stage(old, new, "refunds --exclude-acls ann");
+            if is_same_mirror {
+                new.assert_output("acl explain --user ann --operation read --topic refunds", 0, "lacks");
+            } else {
+                new.assert_output("mirror promote old", 1, "an ACL that is excluded too");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
