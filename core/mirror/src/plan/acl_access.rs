@@ -223,11 +223,12 @@ impl SyncDraft<'_> {
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 
-    /// Whether `acl`, which only the target has, may stem from the source or from an earlier attempt.
+    /// Whether `acl`, which only the target has, may stem from the source or from an earlier attempt. In a failback, a
+    /// denial may have forced the clients to leave this cluster.
     pub(super) fn may_be_leftover(&self, acl: &Acl, access: &AccessComparison<'_>) -> bool {
         self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
             || self.copied_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()))
-            || (acl.permission == Deny && access.has_earlier_attempt)
+            || (acl.permission == Deny && (access.has_earlier_attempt || self.is_source_promoted))
     }
 }
 

@@ -224,6 +224,23 @@ fn a_failback_keeps_revocations_and_reports_outdated_settings() {
 }
 
 #[test]
+fn a_failback_asks_about_the_denials_that_moved_the_clients() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --user shop --operation all --topic orders --group billing");
+        complete_stage(old, new, "orders");
+        old.run_ok("acl deny --user shop --operation write --topic orders");
+        old.run_ok("acl deny --user shop --operation read --group billing");
+        old.run_ok("topic delete orders");
+        start_stage(new, old, "orders");
+        let refusal = old.assert_output("mirror promote old", 1, "deny read on group");
+        assert!(refusal.contains("deny write on topic"), "{refusal}");
+        old.run_ok("acl remove --permission deny --user shop");
+        old.run_ok("mirror promote old");
+    });
+}
+
+#[test]
 fn new_grants_wait_until_a_topic_is_being_copied() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
