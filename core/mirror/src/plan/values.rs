@@ -43,7 +43,7 @@ impl SyncDraft<'_> {
             (self.copied_values(&self.copied_rules), self.copied_values(&self.copied_by_siblings));
         let mut local =
             if self.may_have_trial_values(topics) { self.selected_group_settings() } else { Vec::new() };
-        if self.is_source_promoted {
+        if self.is_source_promoted || self.copied_rules.contains(&CopiedRule::RepeatedCopy) {
             local.extend(self.quota_keys());
         }
         local.retain(|key| !copied_by_siblings.contains_key(key));

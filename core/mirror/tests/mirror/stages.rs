@@ -87,6 +87,25 @@ fn a_revoked_grant_for_both_stages_shrinks_to_the_promoted_topic() {
 }
 
 #[test]
+fn a_quota_that_only_the_target_has_needs_a_decision_after_a_rehearsal() {
+    let mut fixture = first_stage(&[]);
+    let entity = QuotaEntity(vec![("user".to_owned(), Some("ann".to_owned()))]);
+    let catalog = SourceCatalog { quotas: Some(Default::default()), ..fixture.source.catalog() };
+    commit_records(
+        &mut fixture,
+        vec![Record::ClientQuota { entity, key: "producer_byte_rate".to_owned(), value: Some(1024.0) }],
+    );
+    assert!(!fixture.follow(&catalog).join("\n").contains("producer_byte_rate"));
+    let repeated = MirrorRecord::Rule(MIRROR_NAME.to_owned(), CopiedRule::RepeatedCopy, true);
+    commit_records(&mut fixture, vec![Record::Mirror(repeated)]);
+    let findings = fixture.follow(&catalog).join("\n");
+    assert!(
+        findings.contains("--delete-config producer_byte_rate") && findings.contains("--accept acls"),
+        "{findings}"
+    );
+}
+
+#[test]
 fn a_revoked_administrator_loses_control_of_a_later_stage() {
     use Operation::{All, Alter, Create, Describe, DescribeConfigs, IdempotentWrite};
     let on_cluster =
