@@ -1,17 +1,15 @@
 //! Decides which records and groups `mirror delete --delete-topics` and `topic delete` affect.
 
-use crate::catalog::SourceTopic;
 use crate::confirmation::ContentMismatch;
 use crate::error::SourceError;
 use crate::finding::MirrorFinding;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
-use crate::settings::TargetTopic;
 use crate::status::{CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionReports, TopicStatus};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{ConfigResource, MetadataImage, MirrorPhase, PlanContext, Topic};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, Topic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -105,8 +103,6 @@ pub struct DeletionImpact {
     pub only_copies: Vec<String>,
     /// Why the source could not be read.
     pub source_failure: Option<String>,
-    /// The topics of a standby whose new copy gets a shorter retention, each with the advice for the operator.
-    pub lost_retention: Vec<(String, String)>,
     /// The groups that use none of the topics that stay.
     unaffected_groups: SortedSet<String>,
     /// The groups that have moved to the target in all of their topics that stay.
@@ -273,32 +269,6 @@ impl DeletionImpact {
             .active_groups
             .retain(|id| !self.unaffected_groups.contains(id) && !self.moved_groups.contains(id));
     }
-}
-
-/// Returns the entry of [`DeletionImpact::lost_retention`] for the deletion of the topic that has the name of `source`.
-pub fn lost_retention(
-    image: &MetadataImage,
-    context: PlanContext<'_>,
-    mirror: &str,
-    source: &SourceTopic,
-) -> Option<(String, String)> {
-    let mirrors = image.mirrors();
-    let name = &source.name;
-    let target = TargetTopic {
-        layers: &image.layers(context.node, context.static_config),
-        current: Some(image.config(&ConfigResource::Topic(image.topic(name)?.id))),
-        replicas: source.replicas,
-        has_local_retention: mirrors.get(mirror)?.has_local_retention,
-        options: &mirrors.options(mirror),
-    };
-    let settings = target.own_longer_retention(source);
-    (!settings.is_empty()).then(|| {
-        let advice = format!(
-            "A new copy of {name} gets a shorter retention. Once it exists, run `highwater topic alter {name} --config {}`.",
-            settings.join(" --config ")
-        );
-        (name.clone(), advice)
-    })
 }
 
 /// Names each group once for each of its topics, or alone if the controller has not reported its topics.

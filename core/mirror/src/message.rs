@@ -171,6 +171,15 @@ pub enum MirrorControlRequest {
         /// Whether to discard the record. If `false`, the request is a dry run.
         execute: bool,
     },
+    /// Discards the settings that were saved from a deleted copy, whether or not the source has a mirror.
+    ForgetSettings {
+        /// The source's cluster id.
+        cluster_id: String,
+        /// The name of the deleted copy.
+        topic: String,
+        /// Whether to discard the settings. If `false`, the request is a dry run.
+        execute: bool,
+    },
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.

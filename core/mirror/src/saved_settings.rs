@@ -1,10 +1,11 @@
 //! Remembers the topic settings that the target controlled in a deleted copy, and that a new copy does not get from
-//! the source. The mirror does not restore them, because a trial's values, such as a short retention, could delete
-//! records. `promote` asks for a decision instead.
+//! the source. The mirror restores only a longer retention, because a trial's other values could delete records. `promote`
+//! asks for a decision about the rest.
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::plan::source_record;
+use crate::message::MirrorRejection;
+use crate::plan::{MirrorPlanResult, source_record};
 use crate::rollback::source_and_name;
 use crate::settings::TargetTopic;
 use highwater_core::config::ConfigMap;
@@ -54,21 +55,58 @@ pub(crate) fn discard(image: &MetadataImage, cluster_id: &str, topic: &str) -> V
     saved.into_iter().map(|setting| setting_record(cluster_id, topic, setting, false)).collect()
 }
 
-/// Asks for a decision about the `saved` settings that the copy `topic` lacks, given its explicit `settings`.
+/// Plans `mirror forget --settings`, which discards the settings that were saved from a deleted copy of `topic`.
+pub fn forget(image: &MetadataImage, cluster_id: &str, topic: &str) -> MirrorPlanResult {
+    let saved = image.mirrors().history().saved_settings(cluster_id, topic);
+    if saved.is_empty() {
+        return Err(MirrorRejection::invalid(
+            "No settings are saved for that source and topic. `highwater mirror status` names the saved ones.",
+        ));
+    }
+    let settings = Vec::from_iter(saved.iter().map(|(name, value)| format!("{name}={value}")));
+    let note = format!("The saved settings were {}. An existing copy keeps its own.", settings.join(", "));
+    Ok((discard(image, cluster_id, topic), vec![note]))
+}
+
+/// Adds to the `settings` of a new copy each `saved` retention limit that is longer, and that the target controls. A
+/// failover asks for no decision, and would apply the shorter limit to what may be the only copy of the records.
+pub(crate) fn restore_longer_retention(
+    target: &TargetTopic<'_>,
+    settings: &mut ConfigMap,
+    saved: &[(&str, &str)],
+) {
+    for (name, value) in saved {
+        if !target.is_following(name) && target.is_longer_retention(settings, name, value) {
+            settings.insert((*name).to_owned(), (*value).to_owned());
+        }
+    }
+}
+
+/// Asks for a decision about the `saved` settings that the copy `topic` of the source `cluster_id` lacks, given its
+/// explicit `settings`.
 pub(crate) fn finding(
     target: &TargetTopic<'_>,
-    topic: &str,
+    (cluster_id, topic): (&str, &str),
     settings: &ConfigMap,
     saved: &[(&str, &str)],
 ) -> Option<MirrorFinding> {
-    let lost = saved.iter().filter(|(name, value)| target.has_lost_setting(settings, name, value));
-    let flags =
-        String::from_iter(lost.map(|(name, value)| format!(" --config {name}={}", shell_quote(value))));
-    (!flags.is_empty()).then(|| {
-        let text = format!(
-            "a deleted copy had settings that do not come from the source, and this copy lacks them. Unless they were \
-             a trial's, run `highwater topic alter TOPIC{flags}` here."
-        );
-        MirrorFinding::for_topic(FindingVerdict::Note, topic, text).needing(Decision::Settings)
-    })
+    let lost =
+        Vec::from_iter(saved.iter().filter(|(name, value)| target.has_lost_setting(settings, name, value)));
+    if lost.is_empty() {
+        return None;
+    }
+    let flags = String::from_iter(
+        lost.iter().map(|(name, value)| format!(" --config {name}={}", shell_quote(value))),
+    );
+    let prerequisite = if lost.iter().any(|(name, _)| target.is_following(name)) {
+        "repeat `mirror create` with --keep-longer or --exclude-settings, and "
+    } else {
+        ""
+    };
+    let text = format!(
+        "a deleted copy had settings that do not come from the source, and this copy lacks them. To restore them, \
+         {prerequisite}run `highwater topic alter TOPIC{flags}` here. After a trial, \
+         `highwater mirror forget {cluster_id} --settings TOPIC --execute` discards them."
+    );
+    Some(MirrorFinding::for_topic(FindingVerdict::Note, topic, text).needing(Decision::Settings))
 }

@@ -119,25 +119,25 @@ impl TargetTopic<'_> {
         }
     }
 
-    /// Returns `NAME=VALUE` for each retention limit that the target controls, and that a new copy would lower.
-    pub(crate) fn own_longer_retention(&self, source: &SourceTopic) -> Vec<String> {
-        let new_settings = Self { current: None, ..*self }.translate(source).settings;
-        let longer = ["retention.bytes", "retention.ms"].into_iter().filter_map(|name| {
-            let value = self.current?.get(name)?;
-            let rule = SettingRule::for_setting(name, self.has_local_retention, self.options);
-            (rule != SettingRule::Follows
-                && is_lower_limit(&self.effective_value(&new_settings, name)?, value))
-            .then(|| format!("{name}={value}"))
-        });
-        longer.collect()
+    /// Whether the setting `name` follows the source, so that the target cannot have another value.
+    pub(crate) fn is_following(&self, name: &str) -> bool {
+        SettingRule::for_setting(name, self.has_local_retention, self.options) == SettingRule::Follows
     }
 
-    /// Whether a copy with the explicit `settings` lacks the `value` that a deleted copy had, and does not get the
-    /// setting `name` from the source either. A setting that is never copied counts as chosen once it has any value.
+    /// Whether `value` for the setting `name` retains records that a topic with the explicit `settings` deletes.
+    pub(crate) fn is_longer_retention(&self, settings: &ConfigMap, name: &str, value: &str) -> bool {
+        name.starts_with("retention.")
+            && self.effective_value(settings, name).is_some_and(|current| is_lower_limit(&current, value))
+    }
+
+    /// Whether a copy with the explicit `settings` lacks the `value` that a deleted copy had. If the setting `name`
+    /// follows the source, only a longer retention counts. A setting that is never copied counts as chosen once it has any value.
     pub(crate) fn has_lost_setting(&self, settings: &ConfigMap, name: &str, value: &str) -> bool {
         let Some(current) = self.effective_value(settings, name) else { return false };
         match SettingRule::for_setting(name, self.has_local_retention, self.options) {
-            SettingRule::Follows => false,
+            SettingRule::Follows => self.is_longer_retention(settings, name, value),
+            // The deleted copy had this policy from the source, which may have changed it since.
+            SettingRule::Once if name == CLEANUP_POLICY => false,
             SettingRule::IncreaseOnly => is_lower_limit(&current, value),
             SettingRule::Once => !is_equivalent(&current, value),
             SettingRule::Excluded | SettingRule::Local => {

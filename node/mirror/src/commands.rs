@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
-use highwater_mirror::deletion::{DeletionImpact, SourceLogs, lost_retention};
+use highwater_mirror::deletion::{DeletionImpact, SourceLogs};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{
     MirrorControlReply, MirrorControlRequest, MirrorRejection, MirrorScope, decode, encode,
@@ -17,6 +17,7 @@ use highwater_mirror::message::{
 use highwater_mirror::offsets::TargetOffsets;
 use highwater_mirror::plan::{self, TruncationContext};
 use highwater_mirror::promotion_points::PromotionPoints;
+use highwater_mirror::saved_settings;
 use highwater_mirror::status::{MirrorStatus, OngoingFailure};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorResponse;
@@ -118,6 +119,9 @@ impl MirrorService {
             MirrorControlRequest::ForgetRegistry { cluster_id, execute } => {
                 self.forget(|image| plan::forget_registry(image, &cluster_id), execute).await
             }
+            MirrorControlRequest::ForgetSettings { cluster_id, topic, execute } => {
+                self.forget(|image| saved_settings::forget(image, &cluster_id, &topic), execute).await
+            }
             MirrorControlRequest::ForgetGroup { cluster_id, group, execute } => {
                 jobs.join(bytes, JobPriority::Normal, this.forget_group(cluster_id, group, execute)).await
             }
@@ -213,22 +217,7 @@ impl MirrorService {
         let logs = self.confirm_records(&run, &topics, &reports).await;
         let logs = logs.unwrap_or_else(|error| SourceLogs::failed(&error));
         let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
-        let mut impact = DeletionImpact::new(&image, &name, &topics, &reports, &logs, &groups);
-        if image.mirrors().is_standby(&name) && logs.failure.is_none() {
-            let read = async {
-                let (source, selection) = run.source()?;
-                source.catalog(selection, &SortedSet::new()).await
-            };
-            let cached = run.syncing.last_round.lock().catalog.clone();
-            let catalog = match cached {
-                Some(catalog) => catalog,
-                None => Arc::new(read.await.map_err(|error| MirrorRejection::invalid(error.to_string()))?),
-            };
-            let sources = topics.iter().filter_map(|topic| catalog.topic(topic));
-            impact.lost_retention = sources
-                .filter_map(|source| lost_retention(&image, self.plan_context(), &name, source))
-                .collect();
-        }
+        let impact = DeletionImpact::new(&image, &name, &topics, &reports, &logs, &groups);
         Ok(MirrorControlReply::DeletionImpact(Box::new(impact)))
     }
 

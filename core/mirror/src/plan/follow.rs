@@ -366,13 +366,21 @@ impl SyncDraft<'_> {
             has_local_retention: self.mirror.has_local_retention,
             options: &self.options,
         };
-        let translated = if self.is_source_promoted {
+        let mut translated = if self.is_source_promoted {
             target.translate_former_copy(source)
         } else {
             target.translate(source)
         };
         let saved = self.image().mirrors().history().saved_settings(&self.mirror.cluster_id, &source.name);
-        let lost = saved_settings::finding(&target, &source.name, &translated.settings, &saved);
+        if current.is_none() {
+            saved_settings::restore_longer_retention(&target, &mut translated.settings, &saved);
+        }
+        let lost = saved_settings::finding(
+            &target,
+            (&self.mirror.cluster_id, &source.name),
+            &translated.settings,
+            &saved,
+        );
         self.findings.extend(translated.findings.into_iter().chain(lost));
         let mut settings = translated.settings;
         if current != Some(&settings) && is_paused {

@@ -38,6 +38,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | Forget { execute: false, .. }
         | ForgetGroup { execute: false, .. }
         | ForgetRegistry { execute: false, .. }
+        | ForgetSettings { execute: false, .. }
         | AssessDeletion { .. }
         | DryRun(_)
         | PromotionPoints(_)
@@ -70,6 +71,9 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         }
         ForgetRegistry { cluster_id, .. } => {
             json!({ "forget": { "cluster_id": cluster_id, "registry": true } })
+        }
+        ForgetSettings { cluster_id, topic, .. } => {
+            json!({ "forget": { "cluster_id": cluster_id, "settings": topic } })
         }
         Forget { cluster_id, .. } => json!({ "forget": { "cluster_id": cluster_id } }),
     })

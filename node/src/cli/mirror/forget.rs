@@ -20,7 +20,7 @@ use serde::Serialize;
 This cluster keeps a history of what its mirrors have copied from each source. When you delete a copied topic, the \
 cluster also saves the groups' offsets in that history. It restores those offsets if a mirror copies the topic again.
 
-Without --group or --registry, the command clears the source's history, including all saved offsets. A later mirror may then copy \
+Without --group, --settings or --registry, the command clears the source's history, including all saved offsets. A later mirror may then copy \
 ACLs that you had deleted or excluded. Most copied ACLs do stay in the history, so that a later mirror can revoke \
 them.")]
 pub(in crate::cli) struct ForgetArgs {
@@ -31,6 +31,10 @@ pub(in crate::cli) struct ForgetArgs {
     /// this even while mirrors of that source exist
     #[arg(long)]
     group: Option<String>,
+    /// Clear only the settings that were saved from a deleted copy of this topic. You can do this even while mirrors of
+    /// that source exist
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = ["group", "registry"])]
+    settings: Option<String>,
     /// Clear only the record of which schema registry belongs to the source, so that `mirror create --schemas` accepts
     /// another one. You can do this even while mirrors of that source exist
     #[arg(long, conflicts_with = "group")]
@@ -49,6 +53,7 @@ pub(in crate::cli) struct ForgetArgs {
 struct ForgottenSource {
     cluster_id: String,
     group: Option<String>,
+    settings: Option<String>,
     registry: bool,
     dry_run: bool,
     notes: Vec<String>,
@@ -58,18 +63,19 @@ struct ForgottenSource {
 pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
         let cluster_id = args.cluster_id.clone();
-        let command = match args.group.clone() {
-            Some(group) => MirrorControlRequest::ForgetGroup { cluster_id, group, execute: args.execute },
-            None if args.registry => {
-                MirrorControlRequest::ForgetRegistry { cluster_id, execute: args.execute }
-            }
-            None => MirrorControlRequest::Forget { cluster_id, execute: args.execute },
+        let execute = args.execute;
+        let command = match (args.group.clone(), args.settings.clone()) {
+            (Some(group), _) => MirrorControlRequest::ForgetGroup { cluster_id, group, execute },
+            (_, Some(topic)) => MirrorControlRequest::ForgetSettings { cluster_id, topic, execute },
+            _ if args.registry => MirrorControlRequest::ForgetRegistry { cluster_id, execute },
+            _ => MirrorControlRequest::Forget { cluster_id, execute },
         };
         let notes = controller::notes(controller::send(&client, &command).await?)?;
         output.print(
             &ForgottenSource {
                 cluster_id: args.cluster_id.clone(),
                 group: args.group.clone(),
+                settings: args.settings.clone(),
                 registry: args.registry,
                 dry_run: args.dry_run.is_set() || !args.execute,
                 notes,
@@ -81,10 +87,11 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
 
 fn human(source: &ForgottenSource) -> String {
     let outcome = if source.dry_run { "would be forgotten; --execute does it" } else { "forgotten" };
-    let part = match &source.group {
-        Some(id) => format!("saved offsets of group {id} from "),
-        None if source.registry => "schema registry of ".to_owned(),
-        None => String::new(),
+    let part = match (&source.group, &source.settings) {
+        (Some(id), _) => format!("saved offsets of group {id} from "),
+        (_, Some(topic)) => format!("saved settings of topic {topic} from "),
+        _ if source.registry => "schema registry of ".to_owned(),
+        _ => String::new(),
     };
     format!("{part}source {} {outcome}\n{}", source.cluster_id, lines(&source.notes))
 }

@@ -40,8 +40,6 @@ pub(in crate::cli) struct MirrorLosses {
     unsaved_offsets: Vec<String>,
     /// The copies that may have records that the source no longer has.
     only_copies: Vec<String>,
-    /// For each topic whose new copy gets a shorter retention, how to restore it.
-    lost_retention: Vec<(String, String)>,
     /// Why the deletion needs `--force`.
     refusals: Vec<String>,
     /// The topics whose offsets the cluster saves for their next copy.
@@ -91,8 +89,6 @@ impl MirrorLosses {
             losses
                 .refusals
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
-            losses.refusals.extend(impact.lost_retention.iter().map(|(_, advice)| advice.clone()));
-            losses.lost_retention.extend(impact.lost_retention);
             losses.only_copies.extend(impact.only_copies);
         }
         losses
@@ -146,14 +142,12 @@ impl MirrorLosses {
         self.only_copies.retain(|topic| deleted.contains(topic));
         let records = (!self.only_copies.is_empty()).then(|| only_copies_text(&self.only_copies));
         self.produced.retain(|it| deleted.contains(&it.name.topic));
-        self.lost_retention.retain(|(topic, _)| deleted.contains(topic));
         self.recopied.retain(|topic| deleted.contains(topic));
         let has_deleted_copy = self.saved_offsets.iter().any(|topic| deleted.contains(topic));
         records
             .into_iter()
             .chain(produced_warning(&self.produced))
             .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
-            .chain(self.lost_retention.into_iter().map(|(_, advice)| advice))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .chain(recopy_warning(&self.recopied))
             .chain(has_deleted_copy.then(|| UNKNOWN_CONSUMERS.to_owned()))

@@ -210,12 +210,13 @@ fn a_standby_loses_neither_its_retention_nor_a_topic_silently() {
         new.run_ok("mirror failover old");
         new.run_ok("mirror pause old");
         new.run_ok("topic delete clicks --dry-run");
-        let advice = "topic alter orders --config retention.ms=-1";
-        new.assert_output("topic delete orders", 1, advice);
-        new.assert_output("topic delete orders --force", 0, advice);
+        new.run_ok("topic delete orders");
         for command in ["mirror failover old --dry-run", "mirror failover old"] {
             new.assert_output(command, 0, "all their records are missing: orders.");
         }
+        new.run_ok("mirror resume old");
+        new.until("topic describe orders", "retention.ms");
+        new.assert_output("topic describe orders --json", 0, "\"-1\"");
     });
 }
 

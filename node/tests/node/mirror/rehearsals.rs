@@ -40,16 +40,15 @@ fn a_deletion_names_the_topics_that_a_mirror_copies_again() {
 fn the_own_settings_of_a_deleted_copy_need_a_decision() {
     with_pair(start_broker, |old, new| {
         old.run_ok("topic create orders");
-        let create =
-            format!("mirror create old --from {} --exclude-settings retention.ms --wait", old.address);
-        let alter = "topic alter orders --config retention.ms=-1";
+        let create = format!("mirror create old --from {} --exclude-settings segment.ms --wait", old.address);
+        let alter = "topic alter orders --config segment.ms=60000";
         new.run_ok(&create);
         new.run_ok(alter);
         for deletion in ["topic delete orders", "mirror delete old --delete-topics --execute"] {
             new.run_ok(deletion);
             new.run_ok(&create);
             let refusal = new.assert_output("mirror promote old", 1, "--accept settings");
-            assert!(refusal.contains("--config retention.ms=-1"), "{refusal}");
+            assert!(refusal.contains("--config segment.ms=60000"), "{refusal}");
         }
         new.run_ok(alter);
         new.run_ok("mirror promote old");
@@ -59,6 +58,37 @@ fn the_own_settings_of_a_deleted_copy_need_a_decision() {
         new.run_ok("topic delete orders");
         new.run_ok(&create);
         new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn a_standby_that_omits_a_flag_reports_its_saved_retention_until_it_is_forgotten() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders");
+        let create = format!("mirror create old --from {} --standby --wait", old.address);
+        new.run_ok(&format!("{create} --keep-longer"));
+        new.run_ok("topic alter orders --config retention.ms=-1");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.assert_output(&create, 1, "with --keep-longer or --exclude-settings");
+        let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
+        let forget = format!("mirror forget {cluster_id} --settings orders");
+        new.assert_output(&forget, 0, "retention.ms=-1");
+        new.assert_output("mirror verify old", 1, "--config retention.ms=-1");
+        new.run_ok(&format!("{forget} --execute"));
+        new.run_ok("mirror verify old");
+    });
+}
+
+#[test]
+fn a_new_copy_gets_the_current_cleanup_policy_of_the_source() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --config cleanup.policy=compact");
+        let create = format!("mirror create old --from {} --standby --keep-longer --wait", old.address);
+        new.run_ok(&create);
+        new.run_ok("mirror failover old");
+        old.run_ok("topic alter orders --config cleanup.policy=delete");
+        new.run_ok("topic delete orders");
+        new.run_ok(&create);
     });
 }
 
