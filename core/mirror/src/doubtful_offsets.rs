@@ -1,7 +1,8 @@
 //! Leaves to the operator the offsets of a deleted copy that are unsafe to restore.
 //!
 //! If a group has committed in both clusters, or its topic has failed over, the next copy gives it the source's offsets.
-//! Its position in the deleted copy may still be the right one, so `promote` shows it and asks for a decision.
+//! Its position in the deleted copy may still be the right one, so `promote` shows it and asks for a decision. A standby
+//! only shows it, because its groups are meant to follow the source.
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
@@ -37,7 +38,7 @@ pub(crate) fn has_reached(current: Option<&MirroredGroupTopic>, offsets: &Partit
 }
 
 /// Plans to remove the entries that need no decision: the group has reached the offsets or has its own position in the
-/// new copy, the topic is writable, or the mirror keeps a standby. `target.groups` must be complete.
+/// new copy, or the topic is writable. `target.groups` must be complete.
 pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
     let mirrors = target.image.mirrors();
     let mut records = Vec::new();
@@ -46,20 +47,18 @@ pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
     {
         let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
         let has_own_position = current.is_some_and(|it| it.is_active_locally);
-        let awaits_promotion = mirrors.role_of(topic.id).is_some() && !mirrors.is_standby(target.mirror);
-        if has_reached(current, &saved.offsets) || has_own_position || !awaits_promotion {
+        let is_writable = mirrors.role_of(topic.id).is_none();
+        if has_reached(current, &saved.offsets) || has_own_position || is_writable {
             records.push(removal_record(key));
         }
     }
     records
 }
 
-/// Asks for a decision about each entry in a topic that the mirror copies again.
+/// Reports each entry in a topic that the mirror copies again.
 pub(crate) fn findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
     let mut entries = entries_from_earlier_copies(image, mirror, CommitOrigin::Doubtful);
-    entries.retain(|(.., topic)| {
-        image.mirrors().role_of(topic.id).is_some() && !image.mirrors().is_standby(mirror)
-    });
+    entries.retain(|(.., topic)| image.mirrors().role_of(topic.id).is_some());
     let findings = entries.into_iter().map(|(key, saved, topic)| {
         let text = format!(
             "the group {} may repeat records that it read in the deleted copy.{} To continue there, {} After a trial, \
@@ -70,7 +69,8 @@ pub(crate) fn findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding
             key.cluster_id,
             shell_quote(&key.group)
         );
-        MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text).needing(Decision::Offsets)
+        let finding = MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text);
+        if image.mirrors().is_standby(mirror) { finding } else { finding.needing(Decision::Offsets) }
     });
     findings.collect()
 }

@@ -60,8 +60,7 @@ pub fn findings_for_groups(
         // `doubtful_offsets` reports such a group together with its position.
         let doubtful = SavedOffsetsKey { origin: CommitOrigin::Doubtful, ..key.clone() };
         let has_doubtful_offsets = image.mirrors().history().offsets(&doubtful).is_some();
-        let awaits_promotion = is_copying(image, topic) && !image.mirrors().is_standby(mirror);
-        if state == SavedOffsetsState::Unusable && has_doubtful_offsets && awaits_promotion {
+        if state == SavedOffsetsState::Unusable && has_doubtful_offsets && is_copying(image, topic) {
             continue;
         }
         let verdict =

@@ -93,6 +93,23 @@ fn a_new_copy_gets_the_current_cleanup_policy_of_the_source() {
 }
 
 #[test]
+fn a_standby_shows_the_position_that_a_group_had_reached_after_a_failover() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 5);
+        let create = format!("mirror create old --from {} --standby --wait", old.address);
+        new.run_ok(&create);
+        new.run_ok("mirror failover old");
+        commit(new, 7);
+        new.run_ok("topic delete orders");
+        new.run_ok(&create);
+        new.assert_output("mirror verify old", 0, "It had reached 7");
+        commit(old, 7);
+        new.run_ok(&create);
+        assert!(!new.run_ok("mirror verify old").contains("It had reached"));
+    });
+}
+
+#[test]
 fn a_group_setting_from_before_a_rollback_needs_a_decision() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
