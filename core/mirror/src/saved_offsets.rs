@@ -487,15 +487,23 @@ pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> 
     records.collect()
 }
 
-/// Plans to forget the offsets that `group` left at the source in the topic `id`, after a client has deleted the group's
-/// own. The mirror that promoted the topic then copies the source's offsets again. Returns `None` if there is no such
-/// mirror or entry.
-pub fn release_left_offsets(image: &MetadataImage, group: &str, id: TopicId) -> Option<Record> {
-    let is_promoted = image.mirrors().topic(id)?.phase.is_writable();
-    let key = key_for(image, id, group, CommitOrigin::Source)?;
-    let left = offsets_left_at_source(image, &key)?;
-    let is_released = is_promoted && left.copy_id == id && left.state != SavedOffsetsState::GroupDeleted;
-    is_released.then(|| removal_record(&key))
+/// Plans to let `group` follow the source in the topic `id`, after a client has deleted the group's offsets there. In a
+/// copy, that discards the offsets that await a restore. In a promoted topic, it discards those that the group left at the
+/// source, so that the topic's mirror copies them again. Returns no records if there are no such entries.
+pub fn release_offsets(image: &MetadataImage, group: &str, id: TopicId) -> Vec<Record> {
+    let Some(copy) = image.mirrors().topic(id) else { return Vec::new() };
+    let is_promoted = copy.phase.is_writable();
+    let is_released = |key: &SavedOffsetsKey, saved: &SavedOffsets| match key.origin {
+        CommitOrigin::Source => {
+            is_promoted && saved.copy_id == id && saved.state != SavedOffsetsState::GroupDeleted
+        }
+        _ => !is_promoted && saved.copy_id != id && saved.state == SavedOffsetsState::Pending,
+    };
+    let origins = [CommitOrigin::Source, CommitOrigin::Target, CommitOrigin::Doubtful];
+    let keys = origins.into_iter().filter_map(|origin| key_for(image, id, group, origin));
+    keys.filter(|key| image.mirrors().history().offsets(key).is_some_and(|saved| is_released(key, saved)))
+        .map(|key| removal_record(&key))
+        .collect()
 }
 
 /// Plans to remove the entries of restored offsets that a client has since deleted or reset in the copy. After a

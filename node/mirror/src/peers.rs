@@ -114,8 +114,8 @@ impl MirrorService {
             }
             MirrorBrokerRequest::ReleaseOffsets(group, topics) => {
                 let committed = self.commit(|image| {
-                    let release = |id: &_| saved_offsets::release_left_offsets(image, &group, *id);
-                    Ok((topics.iter().filter_map(release).collect(), ()))
+                    let release = |id: &_| saved_offsets::release_offsets(image, &group, *id);
+                    Ok((topics.iter().flat_map(release).collect(), ()))
                 });
                 MirrorBrokerReply::Discarded(committed.await.is_ok())
             }

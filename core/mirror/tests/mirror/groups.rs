@@ -307,7 +307,7 @@ fn offsets_in_a_promoted_topic_follow_the_source_again_after_a_deletion_but_not_
     assert_eq!(fixture.compare(Some(3), None), (None, Some(FindingVerdict::Note)));
 
     let topic_id = fixture.mirror.id(0).topic_id;
-    let release = saved_offsets::release_left_offsets(&fixture.mirror.image, GROUP, topic_id);
-    commit_records(&mut fixture.mirror, Vec::from_iter(release));
+    let release = saved_offsets::release_offsets(&fixture.mirror.image, GROUP, topic_id);
+    commit_records(&mut fixture.mirror, release);
     assert_eq!(fixture.compare(Some(3), None), (Some(3), None));
 }

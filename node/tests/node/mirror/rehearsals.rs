@@ -1,6 +1,6 @@
 //! What a rehearsal leaves in the target must not pass into the next attempt without the operator's decision.
 
-use super::harness::{eventually, start_broker, with_pair};
+use super::harness::{Operator, eventually, start_broker, with_pair};
 use super::waves::{commit, committed, create_orders};
 
 #[test]
@@ -106,6 +106,33 @@ fn a_standby_shows_the_position_that_a_group_had_reached_after_a_failover() {
         commit(old, 7);
         new.run_ok(&create);
         assert!(!new.run_ok("mirror verify old").contains("It had reached"));
+    });
+}
+
+/// Deletes a copy in which `billing` has read 8 records, and starts a copy that cannot reach that offset for minutes.
+fn start_slow_second_copy(old: &Operator, new: &Operator) {
+    old.run_ok("topic create orders --partitions 1");
+    for seed in 0..8_u64 {
+        let value = String::from_iter(
+            (0..20_000).map(|index| format!("{:x}", (seed + index).wrapping_mul(0x9e37_79b9_7f4a_7c15))),
+        );
+        assert_eq!(old.run("produce orders", &value).code, 0);
+    }
+    commit(old, 1);
+    new.mirror(old);
+    commit(new, 8);
+    new.run_ok("mirror delete old --delete-topics --execute");
+    new.run_ok(&format!("mirror create old --from {} --interval 100ms --rate 1KiB", old.address));
+}
+
+#[test]
+fn deleting_offsets_during_a_second_copy_discards_the_saved_ones() {
+    with_pair(start_broker, |old, new| {
+        start_slow_second_copy(old, new);
+        eventually("1", || committed(new).to_string());
+        new.run_ok("group delete-offsets billing --topic orders");
+        new.run_ok("mirror create old --rate 0 --wait");
+        assert_eq!(committed(new), 1);
     });
 }
 

@@ -1,4 +1,5 @@
-//! Tells the mirrors that a client has deleted a group's offsets in promoted topics.
+//! Tells the mirrors that a client has deleted a group's offsets in promoted topics, or in copies whose saved offsets
+//! are not restored yet.
 //!
 //! Such a group follows the source again. A group whose offsets have expired must not, and only this notice tells the
 //! two cases apart.
@@ -11,7 +12,7 @@ use highwater_mirror::saved_offsets;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-/// The promoted topics in which a mirror would withhold the source's offsets from `group` after an OffsetDelete request.
+/// The topics in which a mirror would withhold the source's offsets from `group` after an OffsetDelete request.
 pub(super) struct ReleasedOffsets {
     group: String,
     topics: Vec<TopicId>,
@@ -22,7 +23,7 @@ impl ReleasedOffsets {
     pub(super) fn of(image: &MetadataImage, request: &OffsetDeleteRequest) -> Option<Self> {
         let mut topics =
             Vec::from_iter(request.topics.iter().filter_map(|it| Some(image.topic(&it.name)?.id)));
-        topics.retain(|id| saved_offsets::release_left_offsets(image, &request.group_id, *id).is_some());
+        topics.retain(|id| !saved_offsets::release_offsets(image, &request.group_id, *id).is_empty());
         (!topics.is_empty()).then(|| Self { group: request.group_id.clone(), topics })
     }
 
