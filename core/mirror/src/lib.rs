@@ -12,6 +12,7 @@
 //! | [`schema_levels`] | which compatibility levels are the target's own | the active controller |
 //! | [`offsets`], [`share_usage`] | which group offsets are copied | the active controller |
 //! | [`rollback`], [`saved_offsets`] | which group offsets outlive a deleted copy | the active controller |
+//! | [`restore_window`] | whether a consumer waits for such offsets | each group coordinator |
 //! | [`saved_settings`] | which settings of a deleted copy need a decision | the active controller |
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
 //! | [`promotion`] | whether a copy is complete | the active controller |
@@ -41,6 +42,7 @@ pub mod plan;
 pub mod promotion;
 pub mod promotion_points;
 pub mod readers;
+pub mod restore_window;
 pub mod rollback;
 pub mod saved_offsets;
 pub mod saved_settings;

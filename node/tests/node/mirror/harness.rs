@@ -7,7 +7,7 @@ use crate::retry::Retry;
 use bytes::Bytes;
 use highwater_client::messages::{
     ConsumerGroupHeartbeatRequest, FetchPartition, FetchRequest, FetchTopic, MetadataRequest,
-    MetadataRequestTopic,
+    MetadataRequestTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use highwater_client::{
     Cluster, ErrorCode, LeaderEpoch, NewRecord, PartitionIndex, TcpDial, Timestamp, TransactionOptions,
@@ -185,6 +185,27 @@ impl Operator {
             let response = client.send_to(coordinator, &request).await.unwrap();
             assert_eq!(response.error_code, ErrorCode::None);
         });
+    }
+
+    /// Requests the offset of `group` in partition 0 of `topic` once, as a consumer does, and returns the error code.
+    pub(super) fn offset_fetch_error(&self, group: &str, topic: &str) -> ErrorCode {
+        block_on(async {
+            let client = self.client();
+            let topic_id = client.topic(topic).await.unwrap().id;
+            let topics = vec![OffsetFetchRequestTopics {
+                name: topic.to_owned(),
+                topic_id,
+                partition_indexes: vec![0],
+            }];
+            let groups = vec![OffsetFetchRequestGroup {
+                group_id: group.to_owned(),
+                topics: Some(topics),
+                ..Default::default()
+            }];
+            let coordinator = client.coordinator(group).await.unwrap();
+            let request = OffsetFetchRequest { groups, ..Default::default() };
+            client.send_to(coordinator, &request).await.unwrap().groups[0].error_code
+        })
     }
 
     /// Writes one record to partition 0 in a transaction.

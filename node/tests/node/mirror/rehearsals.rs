@@ -2,6 +2,7 @@
 
 use super::harness::{Operator, eventually, start_broker, with_pair};
 use super::waves::{commit, committed, create_orders};
+use highwater_client::ErrorCode;
 
 #[test]
 fn saved_offsets_that_equal_the_sources_follow_the_source() {
@@ -133,6 +134,18 @@ fn deleting_offsets_during_a_second_copy_discards_the_saved_ones() {
         new.run_ok("group delete-offsets billing --topic orders");
         new.run_ok("mirror create old --rate 0 --wait");
         assert_eq!(committed(new), 1);
+    });
+}
+
+#[test]
+fn a_consumer_that_starts_in_a_new_copy_waits_for_its_saved_offsets() {
+    with_pair(start_broker, |old, new| {
+        start_slow_second_copy(old, new);
+        assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::CoordinatorLoadInProgress);
+        assert_eq!(new.offset_fetch_error("other", "orders"), ErrorCode::None);
+        new.run_ok("mirror create old --rate 0 --wait");
+        assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::None);
+        assert_eq!(committed(new), 8);
     });
 }
 

@@ -20,6 +20,7 @@ use highwater_core::ids::{LeaderEpoch, PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
+use highwater_mirror::restore_window::is_restore_imminent;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
@@ -182,7 +183,7 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
         let rejected = resolve_fetch_topics(call.broker, &image, &mut group, version);
         let is_all_topics = group.topics.is_none();
         let (image, broker) = (image.clone(), call.broker.clone());
-        match leased_coordinator_partition(call.broker, &group) {
+        match leased_coordinator_partition(call.broker, &image, &group) {
             Err(error_code) => {
                 let group_id = group.group_id;
                 part.complete(vec![OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }]);
@@ -214,13 +215,18 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
 /// controller is not valid, because another broker may have become the coordinator and accepted newer commits.
 fn leased_coordinator_partition(
     broker: &BrokerAccess,
+    image: &MetadataImage,
     group: &OffsetFetchRequestGroup,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let partition = broker.coordinator(Describe, &OFFSETS, &group.group_id)?.local_partition()?;
     let is_requested = |id: TopicId| {
         group.topics.as_ref().is_none_or(|topics| topics.iter().any(|topic| topic.topic_id.0 == id.0))
     };
-    if broker.is_offset_rewind_pending(partition.id(), is_requested) {
+    let now = broker.clock().now().wall;
+    // Consumers name their topics. Admin tools, which request all offsets, need not wait for a restore.
+    let mut named = group.topics.iter().flatten().map(|topic| TopicId(topic.topic_id.0));
+    let awaits_restore = named.any(|id| is_restore_imminent(image, &group.group_id, id, now));
+    if awaits_restore || broker.is_offset_rewind_pending(partition.id(), is_requested) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     match can_serve_offsets(broker.has_lease()) {
