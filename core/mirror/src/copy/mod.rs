@@ -154,6 +154,10 @@ impl MirrorCopier {
 
     /// Replaces the set of partitions to copy with the result of [`desired_copies`].
     pub fn assign(&mut self, mirror: &Mirror, desired: Vec<DesiredCopy>) {
+        if self.bytes_per_second_max != mirror.bytes_per_second_max {
+            // One large batch can cost minutes at a mistyped rate, which its correction must not wait out.
+            self.not_before = None;
+        }
         self.bytes_per_second_max = mirror.bytes_per_second_max;
         let mut before = std::mem::take(&mut self.partitions);
         self.topic_ids_by_name.clear();
