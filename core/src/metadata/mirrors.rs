@@ -226,6 +226,9 @@ pub enum CopiedRule {
     /// The name of a copy that was deleted. A mirror that copies the topic again gets the `RepeatedCopy` marker. The entry
     /// ends when a later copy becomes writable. Occurs only in a [`SourceHistory`].
     DeletedCopy(String),
+    /// Records that a deleted mirror had `--keep-longer`. The entry ends with the next promotion. Occurs only in a
+    /// [`SourceHistory`].
+    KeepLonger,
 }
 
 impl CopiedRule {

@@ -111,6 +111,7 @@ pub fn follow(
     } else {
         draft.report_former_standby();
     }
+    draft.report_former_keep_longer();
     draft.report_excluded_copies();
     draft.report_dead_letter_topics(catalog);
     draft.report_catalog_findings(catalog);
@@ -191,6 +192,18 @@ impl SyncDraft<'_> {
                 "An earlier mirror of this source had --standby. This one does not, so it keeps the permissions of producers \
                  and moved consumers that the source revokes. Unless you are migrating, run \
                  `highwater mirror create {} --standby`.",
+                self.name
+            );
+            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+        }
+    }
+
+    /// Warns that this mirror lacks the `--keep-longer` of a deleted one.
+    fn report_former_keep_longer(&mut self) {
+        if !self.mirror.has_local_retention && self.inherited_rules.contains(&CopiedRule::KeepLonger) {
+            let sentence = format!(
+                "An earlier mirror of this source had --keep-longer. This one does not, so it deletes records when the \
+                 source does. To keep them, run `highwater mirror create {} --keep-longer`.",
                 self.name
             );
             self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));

@@ -253,7 +253,9 @@ pub(super) fn record_migrated_name(
     let record =
         |rule, is_present| source_record(SourceRecord::Rule(mirror.cluster_id.clone(), rule, is_present));
     let mut records = saved_settings::discard(image, &mirror.cluster_id, topic);
-    records.extend(matches!(phase, MirrorPhase::Promoted(_)).then(|| record(CopiedRule::Standby, false)));
+    if matches!(phase, MirrorPhase::Promoted(_)) {
+        records.extend([CopiedRule::Standby, CopiedRule::KeepLonger].map(|flag| record(flag, false)));
+    }
     records.extend([
         record(CopiedRule::MigratedName(topic.to_owned()), true),
         record(CopiedRule::DeletedCopy(topic.to_owned()), false),
@@ -314,6 +316,8 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
         markers.push(CopiedRule::ExcludedAcls(exclusion));
     }
     markers.extend(mirrors.is_standby(name).then_some(CopiedRule::Standby));
+    markers
+        .extend(mirrors.get(name).is_some_and(|it| it.has_local_retention).then_some(CopiedRule::KeepLonger));
     let groups = mirrors.options(name).excluded_groups.clone();
     if !groups.is_empty() {
         let own = topics.iter().filter(|(id, _)| mirrors.topic(*id).is_some());

@@ -169,6 +169,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::SavedSetting(..)
                 | CopiedRule::Registry(_)
                 | CopiedRule::DeletedCopy(_)
+                | CopiedRule::KeepLonger
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

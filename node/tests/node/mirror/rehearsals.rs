@@ -76,7 +76,7 @@ fn a_standby_that_omits_a_flag_reports_its_saved_retention_until_it_is_forgotten
         new.assert_output(&forget, 0, "retention.ms=-1");
         new.assert_output("mirror verify old", 1, "--config retention.ms=-1");
         new.run_ok(&format!("{forget} --execute"));
-        new.run_ok("mirror verify old");
+        new.assert_output("mirror verify old", 0, "An earlier mirror of this source had --keep-longer");
     });
 }
 
