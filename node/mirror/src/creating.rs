@@ -41,7 +41,7 @@ struct PreparedDefinition {
     catalog: SourceCatalog,
     /// The Kafka cluster that the source's schema registry reports.
     registry_id: Option<String>,
-    /// The result of `narrowing_notes`.
+    /// What the operator should know about the selection.
     notes: Vec<String>,
 }
 
@@ -139,7 +139,15 @@ impl MirrorService {
                  `highwater schema import --from {url} --merge` copies them."
             )));
         }
-        Ok(PreparedDefinition { catalog, registry_id, notes: self.narrowing_notes(image, name, &selection) })
+        let mut notes = self.narrowing_notes(image, name, &selection);
+        let is_new_exclusion = options.excluded_acls != image.mirrors().options(name).excluded_acls;
+        let matches_nothing = catalog.acls.is_some() && catalog.excluded_acls.is_empty();
+        if is_new_exclusion && matches_nothing && !options.excluded_acls.is_empty() {
+            notes.push(
+                "--exclude-acls matches no ACL of the source yet, so all of them are copied.".to_owned(),
+            );
+        }
+        Ok(PreparedDefinition { catalog, registry_id, notes })
     }
 
     /// Makes the checks of `create`, and describes what it would change.

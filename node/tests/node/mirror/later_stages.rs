@@ -114,6 +114,7 @@ fn a_mistyped_stage_and_a_deletion_at_the_source_get_a_hint() {
             0,
             "No topic of the source matches",
         );
+        new.assert_output("mirror create old --exclude-acls anm", 0, "--exclude-acls matches no ACL");
         old.assert_output("mirror delete old", 0, "this cluster has no mirrors");
     });
 }
