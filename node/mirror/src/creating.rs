@@ -97,6 +97,9 @@ impl MirrorService {
         }
         let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);
         let findings = [findings, merge_findings(saved)].concat();
+        if self.host.image().mirrors().topics_of(name).next().is_none() {
+            notes.splice(..0, empty_mirror_reason(&findings));
+        }
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(MirrorControlReply::Done(notes))
     }

@@ -275,7 +275,7 @@ async fn wait_for_copy(
             scope.mirror
         )));
     }
-    found.extend(findings::already_writable_note(&status));
+    found.splice(..0, findings::already_writable_notes(&status));
     let is_standby = escalate_for_standby(&mut found, &status.copies());
     let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);
     if is_standby && !differences.is_empty() {
@@ -290,7 +290,6 @@ async fn wait_for_copy(
     let mut notes =
         format_findings(&found, |it| !matches!(it, FindingVerdict::Excluded | FindingVerdict::Differs));
     notes.splice(..0, named_topics_of_other_mirrors(selection, &found));
-    notes.splice(..0, found.iter().filter(|it| it.is_moved_earlier()).map(moved_earlier_note));
     notes.retain(|note| !reported.contains(note));
     let notes = findings::section("notes", &truncate_notes(&scope.mirror, notes));
     note(format!(
@@ -306,12 +305,6 @@ fn named_topics_of_other_mirrors(selection: &MirrorSelection, found: &[MirrorFin
     let is_named = |it: &&MirrorFinding| it.topics.iter().any(|name| selection.named_topics.contains(name));
     let taken = found.iter().filter(|it| it.is_in_other_mirror()).filter(is_named);
     taken.map(|finding| format!("{finding} This command has not waited for that mirror.")).collect()
-}
-
-fn moved_earlier_note(finding: &MirrorFinding) -> String {
-    format!(
-        "{finding} This mirror does not copy it. If that was a rehearsal, see `highwater topic delete TOPIC --dry-run` here."
-    )
 }
 
 fn truncate_notes(mirror: &str, mut notes: Vec<String>) -> Vec<String> {

@@ -235,6 +235,8 @@ fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpac
         reasons.extend(late_records_reason(status));
         reasons.extend(not_compared_reason(status));
     }
+    let has_only_writable_topics = !status.topics.is_empty() && status.copies().is_empty();
+    reasons.extend((args.delete_topics && has_only_writable_topics).then(|| no_copies_reason(status)));
     // The copies alone do not fail a preview, which names them in a note.
     if !impact.only_copies.is_empty() && (args.execute || !reasons.is_empty()) {
         reasons.push(only_copies_reason(status, impact));
@@ -246,6 +248,15 @@ fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpac
         "nothing is deleted\n  {}\n  --force deletes the mirror despite all of the above",
         reasons.join("\n  ")
     )))
+}
+
+/// Explains that `--delete-topics` is no rollback of a promotion. That needs the mirror, which checks the records.
+fn no_copies_reason(status: &MirrorStatus) -> String {
+    format!(
+        "--delete-topics deletes only read-only copies, and all of these topics are writable: {}\n    \
+         to keep them, leave out --delete-topics; to roll one back, start with `highwater topic delete TOPIC --dry-run`",
+        format_name_list(&Vec::from_iter(status.topics.iter().map(|topic| &topic.name)))
+    )
 }
 
 /// Names the writable topics that have records only at the source. After a failover, a lost source is no obstacle.

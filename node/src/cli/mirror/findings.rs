@@ -32,9 +32,22 @@ pub(super) fn within(findings: &[MirrorFinding], topics: &[String]) -> Vec<Mirro
     findings.iter().filter_map(|finding| finding.restricted_to(is_selected)).collect()
 }
 
-/// Names the writable topics of a mirror that also has copies. Only their copied records are compared, so those of a
-/// forgotten rehearsal would otherwise pass as migrated.
-pub(super) fn already_writable_note(status: &MirrorStatus) -> Option<MirrorFinding> {
+/// Names the selected topics that were writable before this stage. At most their copied records are compared, so those
+/// of a forgotten rehearsal would otherwise pass as migrated.
+pub(super) fn already_writable_notes(status: &MirrorStatus) -> Vec<MirrorFinding> {
+    let moved = status.findings().into_iter().filter(MirrorFinding::is_moved_earlier);
+    moved.map(|finding| moved_earlier_note(&finding)).chain(own_writable_note(status)).collect()
+}
+
+fn moved_earlier_note(finding: &MirrorFinding) -> MirrorFinding {
+    let text = format!(
+        "{finding} This mirror does not copy it. If that was a rehearsal, see `highwater topic delete TOPIC --dry-run` here."
+    );
+    MirrorFinding::new(FindingVerdict::Note, text).with_topics(&finding.topics)
+}
+
+/// Names the writable topics of a mirror that also has copies.
+fn own_writable_note(status: &MirrorStatus) -> Option<MirrorFinding> {
     let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
     let names = Vec::from_iter(writable.map(|topic| &topic.name));
     (!names.is_empty() && names.len() < status.topics.len()).then(|| {

@@ -101,7 +101,7 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     })?;
     args.accepted.check(&status)?;
     let mut findings = [status.findings(), registry_notes(&status.mirror)].concat();
-    findings.extend(findings::already_writable_note(&status));
+    findings.extend(findings::already_writable_notes(&status));
     let findings = findings::within(&findings, &scope.topics);
     let mut found = FindingsReport::of(&findings);
     let text = lines(&effects) + &found.human();
@@ -154,7 +154,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
                 )]
             });
             findings.extend(registry_notes(&before.mirror));
-            findings.extend(findings::already_writable_note(&before));
+            findings.extend(findings::already_writable_notes(&before));
             // Topics that have failed over are writable too, and the command may have created its first copies.
             let topic_count = before.topics.len().max(promoted.len());
             let outcome = check_outcome(args, &before, &promoted, &findings);

@@ -120,6 +120,18 @@ fn deleting_a_mirror_names_the_fence_of_a_topic_that_stays() {
         old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
         new.mirror(old);
         new.run_ok("mirror promote old --fence");
-        new.assert_output(ROLL_BACK, 0, "--operation Write --topic orders`");
+        new.assert_output("mirror delete old", 0, "--operation Write --topic orders`");
+    });
+}
+
+#[test]
+fn a_partial_rollback_keeps_the_fence_of_a_promoted_topic_out_of_its_advice() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+        new.mirror(old);
+        new.run_ok("mirror promote old orders --fence");
+        let output = new.assert_output(ROLL_BACK, 0, "topics deleted: refunds");
+        assert!(!output.contains("--operation Write --topic orders"), "{output}");
     });
 }

@@ -150,6 +150,28 @@ fn a_consumer_that_starts_in_a_new_copy_waits_for_its_saved_offsets() {
 }
 
 #[test]
+fn a_promoted_rehearsal_passes_neither_as_rolled_back_nor_as_copied_again() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders");
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.assert_output(
+            "mirror delete old --delete-topics --execute",
+            1,
+            "these topics are writable: orders",
+        );
+        new.run_ok("mirror delete old");
+        new.assert_output(
+            &format!("mirror create old --from {}", old.address),
+            0,
+            "There is nothing to copy",
+        );
+        new.assert_output("mirror verify old", 0, "no records were compared");
+        new.assert_output("mirror promote old", 0, "If that was a rehearsal");
+    });
+}
+
+#[test]
 fn a_group_setting_from_before_a_rollback_needs_a_decision() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);

@@ -134,7 +134,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
             let sentence = "No topic was compared, because other mirrors have all selected topics. Verify those mirrors.";
             findings.push(MirrorFinding::new(FindingVerdict::Unknown, sentence));
         }
-        findings.extend(findings::already_writable_note(&status));
+        findings.extend(findings::within(&findings::already_writable_notes(&status), &scope.topics));
         let mut verified = Verified::of(&status, &findings);
         verified.has_other_access =
             findings::within(&status.findings(), &scope.topics).iter().any(|it| it.decision() == Some(Decision::Acls));
@@ -607,6 +607,9 @@ fn human(verified: &Verified) -> String {
                 "no difference in the records, but `promote` needs a decision about {}\n",
                 count(verified.open_decisions as u64, "note", "notes")
             ),
+            _ if verified.topics.is_empty() => {
+                "no difference, but no records were compared, because the mirror has no topics\n".to_owned()
+            }
             0 if verified.has_other_access => {
                 "no difference in the records, but the notes list differences in access\n".to_owned()
             }
