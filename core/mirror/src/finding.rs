@@ -243,10 +243,10 @@ impl MirrorFinding {
         self.text.strip_prefix(ONLY_AT_SOURCE).is_some_and(|rest| rest.starts_with(COPY_PAUSED))
     }
 
-    /// Whether this finding says that `group` still waits for its offsets from a deleted copy.
-    pub fn is_pending_restore_of(&self, group: &str) -> bool {
-        let start = self.text.strip_prefix("the group ").and_then(|rest| rest.strip_prefix(group));
-        start.and_then(|rest| rest.strip_prefix(' ')).is_some_and(|rest| rest.starts_with(RESTORE_PENDING))
+    /// Returns the group that this finding reports as still waiting for its offsets from a deleted copy.
+    pub fn group_awaiting_restore(&self) -> Option<&str> {
+        let (group, _) = self.text.strip_prefix("the group ")?.split_once(RESTORE_PENDING)?;
+        group.strip_suffix(' ')
     }
 
     /// Whether this finding names selected topics that a deleted mirror has made writable.

@@ -8,6 +8,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, count};
 use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, drop_past_decisions};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::plan::format_name_list;
@@ -206,17 +207,16 @@ fn waits(mirror: &MirrorView) -> Vec<String> {
 
 fn group_remarks(mirror: &MirrorView) -> Vec<String> {
     let mut remarks = Vec::new();
-    let (waiting, following): (Vec<_>, Vec<_>) = mirror
-        .copied_groups
-        .iter()
-        .partition(|group| mirror.findings.iter().any(|it| it.is_pending_restore_of(group)));
+    let waiting = SortedSet::from_iter(mirror.findings.iter().filter_map(|it| it.group_awaiting_restore()));
+    let following =
+        Vec::from_iter(mirror.copied_groups.iter().filter(|group| !waiting.contains(&group.as_str())));
     if !following.is_empty() {
         remarks.push(format!("groups that follow the source: {}", format_name_list(&following)));
     }
     if !waiting.is_empty() {
         remarks.push(format!(
             "groups that must not start here before their saved offsets are back: {}",
-            format_name_list(&waiting)
+            format_name_list(&Vec::from_iter(waiting))
         ));
     }
     if !mirror.moved_groups.is_empty() {

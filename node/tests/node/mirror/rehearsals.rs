@@ -122,6 +122,7 @@ fn start_slow_second_copy(old: &Operator, new: &Operator) {
     commit(old, 1);
     new.mirror(old);
     commit(new, 8);
+    new.run_ok("group reset-offsets only-here --topic orders --to-offset 8 --execute");
     new.run_ok("mirror delete old --delete-topics --execute");
     new.run_ok(&format!("mirror create old --from {} --interval 100ms --rate 1KiB", old.address));
 }
@@ -130,6 +131,7 @@ fn start_slow_second_copy(old: &Operator, new: &Operator) {
 fn deleting_offsets_during_a_second_copy_discards_the_saved_ones() {
     with_pair(start_broker, |old, new| {
         start_slow_second_copy(old, new);
+        new.until("mirror status old", "before their saved offsets are back: billing, only-here");
         eventually("1", || committed(new).to_string());
         new.run_ok("group delete-offsets billing --topic orders");
         new.run_ok("mirror create old --rate 0 --wait");
