@@ -1,27 +1,48 @@
-//! Keeps a waiting consumer from starting in a new copy just before its saved offsets are restored.
+//! Keeps a consumer from starting in a new copy before its saved offsets are restored.
 //!
-//! Such a consumer would start by its `auto.offset.reset`. The wait is limited, because a client waits with all of its
-//! topics, and a large copy may take hours. The mirror reports a group that starts after the limit.
+//! Such a consumer would start by its `auto.offset.reset`, or at the source's older offsets. A client waits with all
+//! topics of its request, and a large copy may take hours, so the wait is limited if the request has other topics too.
+//! The mirror reports a group that starts after the limit.
 
 use crate::rollback::{is_awaiting_restore, key_for};
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::{CommitOrigin, MetadataImage};
+use highwater_core::metadata::{CommitOrigin, MetadataImage, MirrorTopic};
 use highwater_core::time::Timestamp;
 
-/// How long after the creation of a copy its groups wait. It is below the Java consumer's `default.api.timeout.ms`.
+/// How long after the creation of a copy a request with other topics waits.
 const RESTORE_WINDOW_MS: i64 = 30_000;
 
-/// Whether a coordinator must have `group` repeat a request for its committed offsets in the topic `id`.
-pub fn is_restore_imminent(image: &MetadataImage, group: &str, id: TopicId, now: Timestamp) -> bool {
-    let Some((topic, copy)) = image.topic_by_id(id).zip(image.mirrors().topic(id)) else { return false };
-    // A copy gets this time at its creation, and a later one only when it has caught up.
-    let is_new = copy.caught_up_at.is_some_and(|since| now.ms_since(since).abs() < RESTORE_WINDOW_MS);
-    let is_paused = copy.is_paused || image.mirrors().get(&copy.mirror).is_none_or(|it| it.is_paused);
-    if !is_new || is_paused || copy.phase.is_writable() {
-        return false;
+/// Whether a coordinator must have `group` repeat a request for its committed offsets in `topics`.
+pub fn must_await_restore(
+    image: &MetadataImage,
+    group: &str,
+    topics: impl Iterator<Item = TopicId>,
+    now: Timestamp,
+) -> bool {
+    let mut has_pending_copy = false;
+    let mut has_other_topic = false;
+    for id in topics {
+        match pending_copy(image, group, id) {
+            Some(copy) if is_new(copy, now) => return true,
+            Some(_) => has_pending_copy = true,
+            None => has_other_topic = true,
+        }
     }
-    key_for(image, id, group, CommitOrigin::Target).is_some_and(|key| {
-        let saved = image.mirrors().history().offsets(&key);
-        saved.is_some_and(|saved| is_awaiting_restore(&key, saved, topic) && !saved.offsets.is_empty())
-    })
+    has_pending_copy && !has_other_topic
+}
+
+/// A copy gets `caught_up_at` at its creation, and a later value only when it has caught up.
+fn is_new(copy: &MirrorTopic, now: Timestamp) -> bool {
+    copy.caught_up_at.is_some_and(|since| now.ms_since(since).abs() < RESTORE_WINDOW_MS)
+}
+
+/// Returns the copy `id` if a running mirror will restore offsets of `group` in it.
+fn pending_copy<'a>(image: &'a MetadataImage, group: &str, id: TopicId) -> Option<&'a MirrorTopic> {
+    let copy = image.mirrors().topic(id)?;
+    let is_running =
+        !copy.is_paused && !image.mirrors().get(&copy.mirror)?.is_paused && !copy.phase.is_writable();
+    let key = key_for(image, id, group, CommitOrigin::Target)?;
+    let saved = image.mirrors().history().offsets(&key)?;
+    let is_pending = is_awaiting_restore(&key, saved, image.topic_by_id(id)?) && !saved.offsets.is_empty();
+    (is_running && is_pending).then_some(&**copy)
 }

@@ -20,7 +20,7 @@ use highwater_core::ids::{LeaderEpoch, PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::restore_window::is_restore_imminent;
+use highwater_mirror::restore_window::must_await_restore;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
@@ -224,8 +224,8 @@ fn leased_coordinator_partition(
     };
     let now = broker.clock().now().wall;
     // Consumers name their topics. Admin tools, which request all offsets, need not wait for a restore.
-    let mut named = group.topics.iter().flatten().map(|topic| TopicId(topic.topic_id.0));
-    let awaits_restore = named.any(|id| is_restore_imminent(image, &group.group_id, id, now));
+    let named = group.topics.iter().flatten().map(|topic| TopicId(topic.topic_id.0));
+    let awaits_restore = must_await_restore(image, &group.group_id, named, now);
     if awaits_restore || broker.is_offset_rewind_pending(partition.id(), is_requested) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
