@@ -24,6 +24,9 @@ use highwater_core::text::shell_quote;
 /// The start of the note in which `delete` names the groups whose offsets it saves.
 pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for the next copy: ";
 
+/// The start of the note in which `forget --group` names the copies in which the group keeps a trial's offsets.
+pub const STILL_IN_EFFECT_PREFIX: &str = "The offsets from a deleted copy stay in effect in ";
+
 const RETURNED_REASON: &str = "it may have committed at the source since";
 const RESET_REMEDY: &str =
     "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
@@ -472,6 +475,9 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
     }
     let mut notes = vec![format!("Topics in which the group loses its saved offsets: {}.", topics(&pending))];
     notes.extend(restored_note);
+    let mut in_copies = restored.clone();
+    in_copies.retain(|(_, saved)| image.mirrors().role_of(saved.copy_id).is_some());
+    notes.extend((!in_copies.is_empty()).then(|| format!("{STILL_IN_EFFECT_PREFIX}{}.", topics(&in_copies))));
     Ok((pending.into_iter().map(|(key, _)| removal_record(key)).collect(), notes))
 }
 

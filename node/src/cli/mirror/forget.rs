@@ -6,6 +6,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_mirror::message::MirrorControlRequest;
+use highwater_mirror::saved_offsets::STILL_IN_EFFECT_PREFIX;
 use highwater_operations::CliError;
 use serde::Serialize;
 
@@ -70,7 +71,8 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
             _ if args.registry => MirrorControlRequest::ForgetRegistry { cluster_id, execute },
             _ => MirrorControlRequest::Forget { cluster_id, execute },
         };
-        let notes = controller::notes(controller::send(&client, &command).await?)?;
+        let mut notes = controller::notes(controller::send(&client, &command).await?)?;
+        let remainder = notes.pop_if(|note| note.starts_with(STILL_IN_EFFECT_PREFIX));
         output.print(
             &ForgottenSource {
                 cluster_id: args.cluster_id.clone(),
@@ -81,7 +83,8 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
                 notes,
             },
             human,
-        )
+        )?;
+        remainder.map_or(Ok(()), |remainder| Err(CliError::new(remainder)))
     })
 }
 

@@ -174,6 +174,26 @@ fn a_promoted_rehearsal_passes_neither_as_rolled_back_nor_as_copied_again() {
 }
 
 #[test]
+fn forgetting_a_group_fails_while_a_copy_has_its_restored_offsets() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        old.run_ok("topic create refunds");
+        old.produce("refunds", 0..10);
+        new.mirror(old);
+        new.run_ok("group reset-offsets billing --topic orders --topic refunds --to-latest --execute");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.run_ok(&format!("mirror create old --from {} --topics orders --wait", old.address));
+        let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
+        let output = new.assert_output(
+            &format!("mirror forget {cluster_id} --group billing --execute"),
+            1,
+            "stay in effect in orders",
+        );
+        assert!(output.contains("loses its saved offsets: refunds"), "{output}");
+    });
+}
+
+#[test]
 fn a_group_setting_from_before_a_rollback_needs_a_decision() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
