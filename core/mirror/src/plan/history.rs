@@ -157,7 +157,7 @@ pub(super) fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Resu
     let mirror = image.mirrors().iter().find(|(_, mirror)| mirror.cluster_id == cluster_id);
     let reason = if let Some((name, _)) = mirror {
         format!(
-            "The mirror {name} copies this cluster. Run `highwater mirror delete {name}` first, or give --group."
+            "The mirror {name} copies that source. Run `highwater mirror delete {name}` first, or give --group."
         )
     } else if known.contains(&cluster_id) {
         return Ok(());

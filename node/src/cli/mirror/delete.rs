@@ -147,7 +147,8 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if let Some(status) = compared.as_ref().or(known) {
             let is_rolled_back =
                 |topic: &str| kept_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
-            found.notes.extend(blocked_client_notes(status, is_rolled_back, &found.notes));
+            let is_unfenced = |topic: &str| deleted_topics.is_empty() || is_rolled_back(topic);
+            found.notes.extend(blocked_client_notes(status, is_rolled_back, is_unfenced, &found.notes));
         }
         if !kept_topics.is_empty() {
             let stranded =
@@ -171,17 +172,20 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
 }
 
 /// Says where the source still blocks the clients of rolled-back topics, unless the `reported` notes do. Names
-/// every fence, because the producers of a promoted topic that stays may return to the source too.
+/// the fences of the topics whose producers may return to the source, which `is_unfenced` accepts.
 fn blocked_client_notes(
     status: &MirrorStatus,
     is_rolled_back: impl Fn(&str) -> bool,
+    is_unfenced: impl Fn(&str) -> bool,
     reported: &[String],
 ) -> Vec<String> {
     let (fences, others): (Vec<_>, Vec<_>) = status
         .findings()
         .iter()
         .filter_map(|finding| {
-            finding.restricted_to(|topic| finding.is_source_fenced() || is_rolled_back(topic))
+            finding.restricted_to(|topic| {
+                if finding.is_source_fenced() { is_unfenced(topic) } else { is_rolled_back(topic) }
+            })
         })
         .partition(MirrorFinding::is_source_fenced);
     let fenced = Vec::from_iter(fences.iter().flat_map(|it| &it.topics).map(String::as_str));

@@ -82,7 +82,7 @@ async fn inherit_history(session: &mut OperatorSession) -> Checked {
 
 async fn refuse_to_forget(session: &mut OperatorSession) -> Checked {
     for (cluster_id, reason) in [
-        (session.source_cluster_id().await, "The mirror step copies this cluster"),
+        (session.source_cluster_id().await, "The mirror step copies that source"),
         (session.name.to_owned(), "That is a mirror's name"),
         ("absent".to_owned(), "That source has no history"),
     ] {
