@@ -185,6 +185,8 @@ fn offsets_that_only_the_target_has_and_late_records_are_reported() {
     new.mirror(&old);
     new.run_ok("consume orders --group trial");
     new.run_ok("consume payments --group trial");
+    // A periodic round after the promotion would replace the findings before the command reads them.
+    new.run_ok("mirror create old --interval 1h");
     new.assert_output("mirror promote old orders", 0, "orders: the group trial has offsets here");
     new.assert_output("mirror create old --standby --wait", 1, "group delete-offsets trial --topic payments");
     new.run_ok("group delete-offsets trial --topic payments");
