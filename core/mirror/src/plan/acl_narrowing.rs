@@ -6,6 +6,7 @@
 //! open any topic.
 
 use super::acl_access::removal_command;
+use super::acl_overlap::enclosing;
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use crate::finding::{FindingVerdict, MirrorFinding};
@@ -48,10 +49,18 @@ pub(super) fn opens_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
 
 impl SyncDraft<'_> {
     /// Reports an administrator's `grant` that the source has revoked while no topic is being copied. The user may be
-    /// dismissed, or may be the target's only administrator. No promotion is left to ask which, so `verify` must fail.
+    /// dismissed, or may be the target's only administrator. No `promote` may follow that asks for a decision,
+    /// so `verify` must fail.
     pub(super) fn revoked_administrator_finding(&self, grant: &Acl) -> MirrorFinding {
+        let is_last_acl = enclosing(&self.image().security().acls, grant).all(|acl| acl == grant);
+        let prerequisite = if is_last_acl && Authorizer::is_open_by_default(self.context.static_config) {
+            "First name another administrator with `highwater acl allow`, because a cluster without ACLs is open to \
+             everybody here. "
+        } else {
+            ""
+        };
         let sentence = format!(
-            "The source has removed this ACL, and its user still administers this cluster: {grant}. `{}` ends it here. \
+            "The source has removed this ACL, and its user still administers this cluster: {grant}. {prerequisite}`{}` ends it here. \
              To keep it, run `highwater mirror create {} --exclude-acls USER`, or delete the mirror.",
             removal_command(grant),
             self.name

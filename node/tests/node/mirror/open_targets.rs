@@ -22,6 +22,18 @@ fn the_last_acl_of_a_resource_stays_if_only_the_target_is_open_by_default() {
 }
 
 #[test]
+fn the_advice_to_remove_the_last_administrator_starts_with_a_replacement() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        old.run_ok("acl remove --user ANONYMOUS");
+        new.assert_output("mirror verify old", 1, "First name another administrator");
+    });
+}
+
+#[test]
 fn an_exclusion_that_opens_a_topic_or_the_cluster_needs_a_decision() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders");
