@@ -9,7 +9,7 @@ use highwater_core::ids::TopicId;
 use highwater_core::metadata::{CommitOrigin, MetadataImage, MirrorTopic};
 use highwater_core::time::Timestamp;
 
-/// How long after the creation of a copy a request with other topics waits.
+/// How long after the creation of a copy, or after it has caught up, a request with other topics waits.
 const RESTORE_WINDOW_MS: i64 = 30_000;
 
 /// Whether a coordinator must have `group` repeat a request for its committed offsets in `topics`.
@@ -23,7 +23,7 @@ pub fn must_await_restore(
     let mut has_other_topic = false;
     for id in topics {
         match pending_copy(image, group, id) {
-            Some(copy) if is_new(copy, now) => return true,
+            Some(copy) if is_within_window(copy, now) => return true,
             Some(_) => has_pending_copy = true,
             None => has_other_topic = true,
         }
@@ -32,7 +32,7 @@ pub fn must_await_restore(
 }
 
 /// A copy gets `caught_up_at` at its creation, and a later value only when it has caught up.
-fn is_new(copy: &MirrorTopic, now: Timestamp) -> bool {
+fn is_within_window(copy: &MirrorTopic, now: Timestamp) -> bool {
     copy.caught_up_at.is_some_and(|since| now.ms_since(since).abs() < RESTORE_WINDOW_MS)
 }
 
@@ -41,8 +41,9 @@ fn pending_copy<'a>(image: &'a MetadataImage, group: &str, id: TopicId) -> Optio
     let copy = image.mirrors().topic(id)?;
     let is_running =
         !copy.is_paused && !image.mirrors().get(&copy.mirror)?.is_paused && !copy.phase.is_writable();
+    let has_stopped = !image.mirrors().stopped_partitions(id).is_empty();
     let key = key_for(image, id, group, CommitOrigin::Target)?;
     let saved = image.mirrors().history().offsets(&key)?;
     let is_pending = is_awaiting_restore(&key, saved, image.topic_by_id(id)?) && !saved.offsets.is_empty();
-    (is_running && is_pending).then_some(&**copy)
+    (is_running && !has_stopped && is_pending).then_some(&**copy)
 }

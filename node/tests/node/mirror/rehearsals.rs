@@ -145,6 +145,9 @@ fn a_consumer_that_starts_in_a_new_copy_waits_for_its_saved_offsets() {
         start_slow_second_copy(old, new);
         assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::CoordinatorLoadInProgress);
         assert_eq!(new.offset_fetch_error("other", "orders"), ErrorCode::None);
+        new.run_ok("mirror pause old");
+        assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::None);
+        new.run_ok("mirror resume old");
         new.run_ok("mirror create old --rate 0 --wait");
         assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::None);
         assert_eq!(committed(new), 8);
