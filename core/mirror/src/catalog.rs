@@ -61,7 +61,7 @@ pub struct SourceCatalog {
     /// Whether the target allows everything on a resource without ACLs, and the source is not known to do so. Not
     /// serialized, like `has_promoted_topic`.
     #[serde(skip)]
-    pub may_be_closed_unlike_target: bool,
+    pub may_source_be_closed: bool,
 }
 
 /// The description of one topic in the source cluster.

@@ -384,8 +384,7 @@ pub(crate) async fn compare_default_access(
         Some(access) => access,
         None => source.default_access().await?,
     };
-    catalog.may_be_closed_unlike_target =
-        !matches!(access, DefaultAccess::Open | DefaultAccess::NoAuthorizer);
+    catalog.may_source_be_closed = !matches!(access, DefaultAccess::Open | DefaultAccess::NoAuthorizer);
     Ok(Some(access))
 }
 

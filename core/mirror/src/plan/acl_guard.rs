@@ -226,7 +226,7 @@ impl<'a> AclGuard<'a> {
     /// Whether the source allows the requests of `part` that `grant` allows in the target.
     fn is_allowed_at_source(&self, grant: &Acl, part: &Acl) -> bool {
         let mut grants = self.source_acls.iter().chain(self.excluded).filter(|it| it.permission == Allow);
-        // An exclusion that covers both a grant and its restriction is no order to lift only the restriction.
+        // An operator who excludes both a grant and its restriction does not mean to lift only the restriction.
         let excluded_denials =
             self.excluded.iter().filter(|it| it.permission == Deny && self.excluded.contains(grant));
         grants.any(|it| it == grant || (it.includes(part) && narrower_by_name(it, part) == Some(part)))

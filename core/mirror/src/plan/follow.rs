@@ -77,7 +77,7 @@ pub fn follow(
             .collect(),
         is_add_only: image.mirrors().is_add_only(name) && !topics.should_follow_after_failover(),
         is_source_promoted: catalog.has_promoted_topic,
-        may_source_be_closed: catalog.may_be_closed_unlike_target,
+        may_source_be_closed: catalog.may_source_be_closed,
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };

@@ -147,8 +147,13 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if let Some(status) = compared.as_ref().or(known) {
             let is_rolled_back =
                 |topic: &str| kept_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
-            let is_unfenced = |topic: &str| deleted_topics.is_empty() || is_rolled_back(topic);
-            found.notes.extend(blocked_client_notes(status, is_rolled_back, is_unfenced, &found.notes));
+            let should_report_fence = |topic: &str| deleted_topics.is_empty() || is_rolled_back(topic);
+            found.notes.extend(blocked_client_notes(
+                status,
+                is_rolled_back,
+                should_report_fence,
+                &found.notes,
+            ));
         }
         if !kept_topics.is_empty() {
             let stranded =
@@ -172,11 +177,11 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
 }
 
 /// Says where the source still blocks the clients of rolled-back topics, unless the `reported` notes do. Names
-/// the fences of the topics whose producers may return to the source, which `is_unfenced` accepts.
+/// the fences of the topics whose producers may return to the source, which `should_report_fence` accepts.
 fn blocked_client_notes(
     status: &MirrorStatus,
     is_rolled_back: impl Fn(&str) -> bool,
-    is_unfenced: impl Fn(&str) -> bool,
+    should_report_fence: impl Fn(&str) -> bool,
     reported: &[String],
 ) -> Vec<String> {
     let (fences, others): (Vec<_>, Vec<_>) = status
@@ -184,7 +189,7 @@ fn blocked_client_notes(
         .iter()
         .filter_map(|finding| {
             finding.restricted_to(|topic| {
-                if finding.is_source_fenced() { is_unfenced(topic) } else { is_rolled_back(topic) }
+                if finding.is_source_fenced() { should_report_fence(topic) } else { is_rolled_back(topic) }
             })
         })
         .partition(MirrorFinding::is_source_fenced);
@@ -254,7 +259,7 @@ fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpac
     )))
 }
 
-/// Explains that `--delete-topics` is no rollback of a promotion. That needs the mirror, which checks the records.
+/// Explains that `--delete-topics` does not roll back a promotion. A rollback needs the mirror, which checks the records.
 fn no_copies_reason(status: &MirrorStatus) -> String {
     format!(
         "--delete-topics deletes only read-only copies, and all of these topics are writable: {}\n    \

@@ -132,7 +132,7 @@ fn deleting_offsets_during_a_second_copy_discards_the_saved_ones() {
     with_pair(start_broker, |old, new| {
         start_slow_second_copy(old, new);
         new.until("mirror status old", "before their saved offsets are back: billing, only-here");
-        eventually("1", || committed(new).to_string());
+        eventually("[1]", || format!("[{}]", committed(new)));
         new.run_ok("group delete-offsets billing --topic orders");
         new.run_ok("mirror create old --rate 0 --wait");
         assert_eq!(committed(new), 1);

@@ -78,7 +78,7 @@ struct Verified {
     open_decisions: usize,
     /// Whether the clusters give different access, even if no promotion is left to ask about it.
     #[serde(skip)]
-    has_other_access: bool,
+    has_access_difference: bool,
 }
 
 #[derive(Serialize)]
@@ -136,7 +136,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         }
         findings.extend(findings::within(&findings::already_writable_notes(&status), &scope.topics));
         let mut verified = Verified::of(&status, &findings);
-        verified.has_other_access =
+        verified.has_access_difference =
             findings::within(&status.findings(), &scope.topics).iter().any(|it| it.decision() == Some(Decision::Acls));
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
@@ -283,7 +283,7 @@ impl Verified {
             groups: status.copied_groups.clone(),
             moved_groups: status.moved_groups.clone(),
             open_decisions: findings.iter().filter(is_open_decision).count(),
-            has_other_access: false,
+            has_access_difference: false,
             found: FindingsReport::of(findings),
         }
     }
@@ -610,7 +610,7 @@ fn human(verified: &Verified) -> String {
             _ if verified.topics.is_empty() => {
                 "no difference, but no records were compared, because the mirror has no topics\n".to_owned()
             }
-            0 if verified.has_other_access => {
+            0 if verified.has_access_difference && !starts_later => {
                 "no difference in the records, but the notes list differences in access\n".to_owned()
             }
             0 if starts_later => "no difference in the records that both clusters have\n".to_owned(),
