@@ -216,7 +216,9 @@ fn a_standby_loses_neither_its_retention_nor_a_topic_silently() {
         }
         new.run_ok("mirror resume old");
         new.until("topic describe orders", "retention.ms");
-        new.assert_output("topic describe orders --json", 0, "\"-1\"");
+        let configs = new.json("topic describe orders")["topics"][0]["configs"].take();
+        let retention = configs.as_array().unwrap().iter().find(|it| it["name"] == "retention.ms");
+        assert_eq!(retention.unwrap()["value"], "-1");
     });
 }
 
