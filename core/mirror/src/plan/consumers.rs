@@ -51,10 +51,9 @@ pub(super) struct MigratedConsumers {
     attributed: SortedSet<(String, ResourceType, String)>,
     /// The part of `needs` that does not stem from a deleted copy, whose consumers may have been a trial.
     confirmed: SortedSet<(String, ResourceType, String)>,
-    /// The part of `needs` that stems from an existing topic, which a consumer may be reading now.
+    /// The part of `needs` that stems from an existing topic, which a consumer may be reading now. Only these are
+    /// spared by the source's blocks. No consumer runs in a deleted copy, so a new copy starts with the source's ACLs.
     current: SortedSet<(String, ResourceType, String)>,
-    /// The denials and revoked grants that a mirror has already withheld.
-    withheld_blocks: SortedSet<Acl>,
 }
 
 /// The `specificity` of an ACL that names exactly one resource.
@@ -140,17 +139,7 @@ impl MigratedConsumers {
                 needs.extend(resources);
             }
         }
-        let withheld_blocks = draft.inherited_rules.iter().filter_map(|rule| match rule {
-            CopiedRule::WithheldBlock(acl) => Some(acl.clone()),
-            _ => None,
-        });
-        Self { needs, attributed, confirmed, current, withheld_blocks: withheld_blocks.collect() }
-    }
-
-    /// Returns the needs that `block`, a denial or a revoked grant, must spare. No consumer runs in a deleted copy, so a
-    /// block that first appears after the rollback applies at once.
-    fn needs_spared_by(&self, block: &Acl) -> &SortedSet<(String, ResourceType, String)> {
-        if self.withheld_blocks.contains(block) { &self.needs } else { &self.current }
+        Self { needs, attributed, confirmed, current }
     }
 
     /// Whether `acl` decides about the access of a consumer that has read an existing or a deleted copy.
@@ -178,8 +167,7 @@ impl MigratedConsumers {
             return SortedSet::new();
         }
         let is_provided = |need| others.iter().any(|other| is_read_grant(other) && applies_to(other, need));
-        let needs =
-            self.needs_spared_by(grant).iter().filter(|need| applies_to(grant, need) && !is_provided(need));
+        let needs = self.current.iter().filter(|need| applies_to(grant, need) && !is_provided(need));
         let read = Acl { operation: Operation::Read, ..grant.clone() };
         let is_certain = self.is_grant_attributed(grant) && self.is_grant_confirmed(grant);
         let keeps_pattern = is_certain || grant.resource_type != ResourceType::Topic;
@@ -192,6 +180,6 @@ impl MigratedConsumers {
     /// topics.
     pub(super) fn is_any_blocked_by(&self, denial: &Acl) -> bool {
         matches!(denial.operation, Operation::Read | Operation::Describe | Operation::All)
-            && self.needs_spared_by(denial).iter().any(|need| applies_to(denial, need))
+            && self.current.iter().any(|need| applies_to(denial, need))
     }
 }

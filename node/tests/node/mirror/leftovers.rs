@@ -356,6 +356,24 @@ fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
 }
 
 #[test]
+fn a_reader_who_was_revoked_during_a_trial_cannot_read_the_next_copy() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
+        old.run_ok("acl allow --user app --operation read --topic orders --group billing");
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 6);
+        new.mirror(old);
+        old.run_ok("acl remove --user app");
+        new.assert_output("mirror verify old", 0, "so that the consumer can move");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        assert!(!new.run_ok("acl list").contains("User:app"));
+        new.assert_output("mirror promote old --accept offsets", 1, "now blocks the client here");
+    });
+}
+
+#[test]
 fn a_withheld_block_of_a_consumer_needs_a_decision_once_it_applies() {
     for block in ["acl remove --user app", "acl deny --user app --operation read --group billing"] {
         with_pair(start_with_acls, |old, new| {

@@ -226,7 +226,7 @@ fn deleting_a_group_discards_its_saved_offsets() {
 }
 
 #[test]
-fn a_rewound_group_keeps_its_offset_and_its_permissions() {
+fn a_rewound_group_keeps_its_offset_but_not_its_revoked_permissions() {
     let source = start_with_acls();
     let target = start_with_acls();
     let old = Operator::at(source.address());
@@ -244,7 +244,8 @@ fn a_rewound_group_keeps_its_offset_and_its_permissions() {
     new.run_ok(&format!("mirror create old --from {} --interval 100ms", old.address));
     new.until("mirror status", "billing got its offsets");
     assert_eq!(committed(&new), 3);
-    assert_eq!(new.run_ok("acl list").matches("moved").count(), 2);
+    assert!(!new.run_ok("acl list --user moved").contains("allow"));
+    new.assert_output("mirror promote old", 1, "deny read on group");
 }
 
 #[test]
