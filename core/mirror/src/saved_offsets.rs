@@ -222,10 +222,7 @@ fn pending_remedy(
     }
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
     if !selection.is_group_selected(group) {
-        return format!(
-            "After a trial, wait for that, and then {}",
-            reset_advice(group, &saved.topic, &left)
-        );
+        return format!("After a trial, wait for that, and then {}", lookup_advice(group, &saved.topic));
     }
     let group = shell_quote(group);
     let command = if !left.is_empty() && !saved.is_share {
@@ -269,8 +266,20 @@ fn restored_remedy(
                 copy.mirror, saved.topic
             )
         }
-        _ => format!("After a trial, {}", reset_advice(group, &saved.topic, &left)),
+        Some((_, selection)) if selection.is_group_selected(group) => {
+            format!("After a trial, {}", reset_advice(group, &saved.topic, &left))
+        }
+        _ => format!("After a trial, {}", lookup_advice(group, &saved.topic)),
     }
+}
+
+/// Like [`reset_advice`], for a group that no mirror reads. Its recorded offsets at the source may be outdated.
+fn lookup_advice(group: &str, topic: &str) -> String {
+    let group = shell_quote(group);
+    format!(
+        "look up its current offsets with `highwater group describe {group}` at the source, because no mirror reads them, \
+         and set them here with `highwater group reset-offsets {group} --topic {topic}:PARTITION --to-offset OFFSET --execute`."
+    )
 }
 
 /// Returns the end of a sentence that says how to reset a group to its offsets at the `source`.

@@ -494,7 +494,8 @@ fn an_excluded_group_is_told_to_reset_its_restored_offsets() {
         roll_back_trial(old, new);
         start_stage(old, new, "orders --exclude-groups billing");
         let reset = "group reset-offsets billing --topic orders:0 --to-offset 2 --execute";
-        new.assert_output("mirror promote old", 1, reset);
+        let refusal = new.assert_output("mirror promote old", 1, "look up its current offsets");
+        assert!(!refusal.contains("--to-offset 2"), "{refusal}");
         new.run_ok(reset);
         new.run_ok("mirror promote old");
     });
