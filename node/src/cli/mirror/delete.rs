@@ -147,7 +147,8 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if let Some(status) = compared.as_ref().or(known) {
             let is_rolled_back =
                 |topic: &str| kept_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
-            let should_report_fence = |topic: &str| deleted_topics.is_empty() || is_rolled_back(topic);
+            let should_report_fence =
+                |topic: &str| deleted_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
             found.notes.extend(blocked_client_notes(
                 status,
                 is_rolled_back,

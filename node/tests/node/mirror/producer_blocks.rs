@@ -129,8 +129,10 @@ fn a_partial_rollback_keeps_the_fence_of_a_promoted_topic_out_of_its_advice() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
         old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
-        new.mirror(old);
-        new.run_ok("mirror promote old orders --fence");
+        super::leftovers::start_stage(old, new, "orders");
+        new.run_ok("mirror promote old --fence");
+        new.run_ok("mirror delete old");
+        super::leftovers::start_stage(old, new, "refunds");
         let output = new.assert_output(ROLL_BACK, 0, "topics deleted: refunds");
         assert!(!output.contains("--operation Write --topic orders"), "{output}");
     });
