@@ -84,6 +84,19 @@ pub async fn preview(cluster: &Client, groups: &[String], missing: IfMissing) ->
     CliError::combine(failures).map(|()| outcome)
 }
 
+/// Extends `error` if `topic` does not exist. A deleted copy's offsets are in the source's history, where no group
+/// command shows them.
+async fn with_saved_offsets_hint(cluster: &Client, topic: &str, error: CliError) -> CliError {
+    let Ok(metadata) = cluster.refresh(None).await else { return error };
+    if metadata.topics.iter().any(|it| it.name.as_deref() == Some(topic)) {
+        return error;
+    }
+    error.with_suffix(format_args!(
+        "\n  {topic} does not exist; if it was a mirror's copy, its offsets return with the next copy, unless you run \
+         `highwater mirror forget CLUSTER_ID --group GROUP --execute`"
+    ))
+}
+
 /// Deletes the group's offsets in this scope, and returns what they were.
 pub async fn delete_offsets(
     cluster: &Client,
@@ -94,7 +107,10 @@ pub async fn delete_offsets(
     let Scope { topic, partitions } = scope;
     let context = format!("the offsets of group {group} in topic {topic} were not deleted");
     let GroupStatus { kind, mut offsets, .. } = GroupStatus::of(cluster, group).await?;
-    let kind = kind.ok_or_else(|| CliError::refused(&context, ErrorCode::GroupIdNotFound, None))?;
+    let Some(kind) = kind else {
+        let error = CliError::refused(&context, ErrorCode::GroupIdNotFound, None);
+        return Err(with_saved_offsets_hint(cluster, topic, error).await);
+    };
     offsets.retain(|topic_partition, _| {
         topic_partition.topic == *topic
             && (partitions.is_empty() || partitions.contains(&topic_partition.partition.0))
@@ -106,9 +122,10 @@ pub async fn delete_offsets(
     if offsets.is_empty() || missing.is_some() {
         let topic_partition =
             missing.map_or_else(|| topic.clone(), |topic_partition| topic_partition.to_string());
-        return Err(CliError::new(format!(
+        let error = CliError::new(format!(
             "group {group} has no offset in {topic_partition}\n  `highwater group describe {group}` shows what it has"
-        )));
+        ));
+        return Err(with_saved_offsets_hint(cluster, topic, error).await);
     }
     match kind {
         Kind::Share if !partitions.is_empty() => {

@@ -185,6 +185,7 @@ fn forgetting_a_group_fails_while_a_copy_has_its_restored_offsets() {
         new.mirror(old);
         new.run_ok("group reset-offsets billing --topic orders --topic refunds --to-latest --execute");
         new.run_ok("mirror delete old --delete-topics --execute");
+        new.assert_output("group delete-offsets billing --topic orders", 1, "highwater mirror forget");
         new.run_ok(&format!("mirror create old --from {} --topics orders --wait", old.address));
         let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
         let output = new.assert_output(
