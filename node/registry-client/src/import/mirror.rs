@@ -87,6 +87,12 @@ impl Copier {
         let mut desired = self.contents.clone().without_shared_modes();
         desired.retain_purged(&self.import.desired);
         let mut permitted = self.import.prepare(desired).await?;
+        let purged_meanwhile = self.purged_versions();
+        if !purged_meanwhile.subjects.is_empty() {
+            let mut desired = self.import.desired.clone();
+            desired.retain_purged(&purged_meanwhile);
+            permitted = self.import.prepare(desired).await?;
+        }
         let is_registry_following = self.import.topics.is_registry_following();
         let has_own_subjects = is_registry_following && self.has_own_subjects().await?;
         let keeps_global_level = has_own_subjects || !is_registry_following;
@@ -156,6 +162,30 @@ impl Copier {
             restrictive_mode: mode
                 .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })
+    }
+
+    /// Returns the live versions that the source has deleted permanently while no copier ran, as between two attempts.
+    /// Such a version precedes the source's last one, in a following subject that both registries share.
+    fn purged_versions(&self) -> Contents {
+        let mut purged = Contents::default();
+        for (name, local) in
+            self.import.present.subjects.iter().filter(|(name, _)| self.import.is_following(name))
+        {
+            let Some(remote) = self.import.desired.subjects.get(name) else { continue };
+            let is_shared = local
+                .versions
+                .iter()
+                .any(|it| remote.version(it.version).is_some_and(|other| other.id == it.id));
+            let last = remote.versions.last().map(|it| it.version);
+            let is_purged = |it: &&Version| {
+                !it.deleted && Some(it.version) < last && remote.version(it.version).is_none()
+            };
+            let versions = Vec::from_iter(local.versions.iter().filter(is_purged).cloned());
+            if is_shared && !versions.is_empty() {
+                purged.subjects.entry(name.clone()).or_default().versions = versions;
+            }
+        }
+        purged
     }
 
     /// Whether the target has live subjects that the source lacks, and that name no copy. They may depend on the

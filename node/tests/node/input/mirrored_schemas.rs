@@ -446,6 +446,23 @@ fn a_shared_subject_that_the_source_purged_between_attempts_needs_a_decision() {
 }
 
 #[test]
+fn an_older_version_that_the_source_purged_between_attempts_is_soft_deleted() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders").ok();
+    register(&source, "orders-value", &order(&[ITEM]));
+    register(&source, "orders-value", &order(&[ITEM, TIP]));
+    mirror(&source, &target, "1h");
+    target.run("mirror verify old").ok();
+    target.run("mirror delete old --delete-topics --execute").ok();
+    purge(&source, "orders-value 1");
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old").ok();
+    let versions = export(&target)["subjects"]["orders-value"]["versions"].take();
+    let deleted = Vec::from_iter(versions.as_array().unwrap().iter().map(|it| it["deleted"] == true));
+    assert_eq!(deleted, [true, false]);
+}
+
+#[test]
 fn a_version_that_both_registries_got_keeps_both_ids_and_later_versions_follow() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders other").ok();
