@@ -102,7 +102,8 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     found.notes.extend(status.notes.iter().filter(is_unreported).cloned());
     found.notes.extend(before.mirror.is_paused.then(|| STALE_WHILE_PAUSED.to_owned()));
     found.notes.extend(damaged_copies(&before));
-    if !before.topics.is_empty() {
+    // A promotion copies every record, so no group is ahead of its output.
+    if before.topics.iter().any(|topic| !matches!(topic.phase, MirrorPhase::Promoted(_))) {
         found.notes.extend(how_to_rewind(&before));
     }
     found.notes.extend(last_complete(&before));

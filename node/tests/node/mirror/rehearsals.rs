@@ -157,9 +157,10 @@ fn a_consumer_that_starts_in_a_new_copy_waits_for_its_saved_offsets() {
 #[test]
 fn a_promoted_rehearsal_passes_neither_as_rolled_back_nor_as_copied_again() {
     with_pair(start_broker, |old, new| {
-        old.run_ok("topic create orders");
+        create_orders(old, 2);
         new.mirror(old);
         new.run_ok("mirror promote old");
+        assert!(!new.run("mirror failover old", "").combined.contains("--to-earliest"));
         new.assert_output(
             "mirror delete old --delete-topics --execute",
             1,
