@@ -21,7 +21,7 @@ fn an_unmatched_group_needs_a_decision_after_a_rollback() {
         commit(old, 8);
         start_stage(old, new, "orders,refunds");
         new.assert_output("mirror promote old orders", 1, "--groups does not match the group billing");
-        new.run_ok("mirror create old --groups *");
+        new.run_ok("mirror create old --groups * --wait");
         new.run_ok("mirror promote old");
         assert_eq!(committed(new), 8);
     });
