@@ -9,8 +9,9 @@ use std::os::unix::fs::FileExt;
 
 const BATCHES: u32 = 4;
 const BATCH_RECORDS: u32 = 5;
+const DAMAGED_OFFSET: i64 = 10;
 
-/// The ways in which a test damages the third batch of a log.
+/// The ways in which a test damages the batch at `DAMAGED_OFFSET`.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
     LastRecord,
@@ -39,14 +40,17 @@ impl DamagedTopic {
         let (leader, _) = cluster.leader(&name);
         let segment = cluster.topic_dir(leader, &format!("{name}-0")).join("00000000000000000000.log");
         let batches = complete_batches(std::fs::read(&segment).unwrap().into());
-        let sizes = Vec::from_iter(batches.map(|(_, batch)| batch.len() as u64));
-        let start = sizes[0] + sizes[1];
+        // A slow producer may split its records into more batches.
+        let (earlier, later): (Vec<_>, Vec<_>) =
+            batches.partition(|(header, _)| header.base_offset.0 < DAMAGED_OFFSET);
+        let start: u64 = earlier.iter().map(|(_, batch)| batch.len() as u64).sum();
+        let size = later[0].1.len() as u64;
         let file = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
         match damage {
-            Damage::LastRecord => file.write_all_at(b"!", start + sizes[2] - 2),
+            Damage::LastRecord => file.write_all_at(b"!", start + size - 2),
             Damage::Length => file.write_all_at(&[1], start + 9),
             Damage::Magic => file.write_all_at(&[9], start + 16),
-            Damage::Truncation => file.set_len(start + sizes[2] / 2),
+            Damage::Truncation => file.set_len(start + size / 2),
         }
         .unwrap();
         Self { name, leader }
