@@ -7,6 +7,7 @@
 use crate::rollback::{is_awaiting_restore, key_for};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{CommitOrigin, MetadataImage, MirrorTopic};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 
 /// How long after the creation of a copy, or after it has caught up, a request with other topics waits.
@@ -29,6 +30,21 @@ pub fn must_await_restore(
         }
     }
     has_pending_copy && !has_other_topic
+}
+
+/// Returns the names of those `topics` in which each group waits for its saved offsets, by group id. A member that waits
+/// has read nothing, so it must not make the mirror discard them.
+pub fn waiting_groups(
+    image: &MetadataImage,
+    topics: &SortedMap<String, TopicId>,
+) -> SortedMap<String, Vec<String>> {
+    let mut waiting: SortedMap<String, Vec<String>> = SortedMap::new();
+    for (key, saved) in image.mirrors().history().target_offsets() {
+        if topics.get(&saved.topic).is_some_and(|id| pending_copy(image, &key.group, *id).is_some()) {
+            waiting.entry(key.group.clone()).or_default().push(saved.topic.clone());
+        }
+    }
+    waiting
 }
 
 /// A copy gets `caught_up_at` at its creation, and a later value only when it has caught up.

@@ -402,8 +402,8 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::CopyOffsets(request) => planner.copy_offsets(groups, token, &request),
             GroupRequest::AttachOffsets(request) => planner.attach_offsets(groups, token, &request),
             GroupRequest::RestoreOffsets(request) => planner.restore_offsets(groups, token, &request),
-            GroupRequest::MirroredOffsets(topics, copies) => {
-                planner.report_mirrored_offsets(groups, token, &topics, copies);
+            GroupRequest::MirroredOffsets(topics, copies, waiting) => {
+                planner.report_mirrored_offsets(groups, token, &topics, copies, &waiting);
             }
             GroupRequest::Skip(time) => planner.skip_time(token, time),
             GroupRequest::Expire(group_id, member_id) => {

@@ -102,6 +102,7 @@ coordinator_requests! {
     /// Returns the status of each group that has committed offsets in `topics` or consumes them, and the id of
     /// each share group. `topics` holds the names and ids of the topics that a mirror copies from another
     /// cluster. The request also prevents the offsets copied from that cluster from expiring, and all offsets in
-    /// the `copies`, which are those of the topics that are not writable yet.
-    MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>, copies: Vec<String>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
+    /// the `copies`, which are those of the topics that are not writable yet. `waiting` lists, by group id, the copies in
+    /// which a group waits for its saved offsets. Its subscription to those does not count as activity.
+    MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>, copies: Vec<String>, waiting: SortedMap<String, Vec<String>>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
 }

@@ -203,13 +203,18 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
         "copy-status" => {
             let name = topic_name(args.positional[0]);
             let topics = [(name.clone(), TopicId(topic_id(args.positional[0]).0))];
-            GroupRequest::MirroredOffsets(std::sync::Arc::new(topics.into_iter().collect()), vec![name])
+            GroupRequest::MirroredOffsets(
+                std::sync::Arc::new(topics.into_iter().collect()),
+                vec![name],
+                Default::default(),
+            )
         }
         "mirrored-offsets" => {
             let topic = |name: &&str| (topic_name(name), TopicId(topic_id(name).0));
             GroupRequest::MirroredOffsets(
                 std::sync::Arc::new(args.positional.iter().map(topic).collect()),
                 Vec::new(),
+                Default::default(),
             )
         }
         "fetch" => GroupRequest::OffsetFetch(parse_offset_fetch(args, group_id)),

@@ -35,6 +35,7 @@ use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_mirror::copy::TargetLogs;
 use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
 use highwater_mirror::readers::TopicReader;
+use highwater_mirror::restore_window::waiting_groups;
 use highwater_mirror_link::MirrorHost;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -311,7 +312,11 @@ impl MirrorHost for BrokerMirrorHost {
         let (sender, receiver) = oneshot::channel();
         let image = self.image();
         let copies = topics.iter().filter(|(_, id)| image.mirrors().role_of(**id).is_some());
-        let request = MirroredOffsets(topics.clone(), copies.map(|(name, _)| name.clone()).collect());
+        let request = MirroredOffsets(
+            topics.clone(),
+            copies.map(|(name, _)| name.clone()).collect(),
+            waiting_groups(&image, &topics),
+        );
         partition.request_coordinator(request, |groups| drop(sender.send(groups)));
         let copier =
             ShareOffsetCopier { coordinator: Arc::downgrade(&partition), shares: self.shares.clone(), image };

@@ -143,11 +143,15 @@ fn deleting_offsets_during_a_second_copy_discards_the_saved_ones() {
 fn a_consumer_that_starts_in_a_new_copy_waits_for_its_saved_offsets() {
     with_pair(start_broker, |old, new| {
         start_slow_second_copy(old, new);
-        assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::CoordinatorLoadInProgress);
+        // The member finds the source's offset, which must not become its own.
+        eventually("[1]", || format!("[{}]", committed(new)));
         assert_eq!(new.offset_fetch_error("other", "orders"), ErrorCode::None);
         new.run_ok("mirror pause old");
         assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::None);
         new.run_ok("mirror resume old");
+        new.subscribe("billing", &["orders"]);
+        new.run("mirror promote old --dry-run", "");
+        assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::CoordinatorLoadInProgress);
         new.run_ok("mirror create old --rate 0 --wait");
         assert_eq!(new.offset_fetch_error("billing", "orders"), ErrorCode::None);
         assert_eq!(committed(new), 8);

@@ -62,6 +62,13 @@ pub struct MirroredGroupTopic {
     pub offsets: SortedMap<PartitionIndex, (Offset, String)>,
 }
 
+/// The names of the copies in which each group waits for its saved offsets, by group id.
+type WaitingGroups = SortedMap<String, Vec<String>>;
+
+fn is_waiting(waiting: &WaitingGroups, group_id: &str, topic: &str) -> bool {
+    waiting.get(group_id).is_some_and(|topics| topics.iter().any(|name| name == topic))
+}
+
 impl GroupPlanner<'_> {
     /// Plans the write of offsets that a mirror copied, skipping topics in which the group is active locally.
     /// An unchanged offset is rewritten only to keep it from expiring.
@@ -129,21 +136,24 @@ impl GroupPlanner<'_> {
     ///
     /// The groups' own offsets in the `copies` stop expiring, too. A group that waits for a promotion would otherwise
     /// fall back to its older offsets at the source.
+    ///
+    /// A `waiting` group has not received its copied offsets, so they do not become its own.
     pub(in super::super) fn report_mirrored_offsets(
         &mut self,
         groups: &mut GroupTable,
         token: Token,
         topics: &SortedMap<String, TopicId>,
         copies: Vec<String>,
+        waiting: &WaitingGroups,
     ) {
         groups.copy_reported_at.extend(copies.into_iter().map(|topic| (topic, self.now.mono)));
         let ids = SortedSet::from_iter(
             groups.iter().map(|(id, _)| id).chain(self.durable.offsets.keys().map(String::as_str)),
         );
         let mut statuses =
-            Vec::from_iter(ids.into_iter().map(|id| self.mirrored_group_status(groups, id, topics)));
+            Vec::from_iter(ids.into_iter().map(|id| self.mirrored_group_status(groups, id, topics, waiting)));
         statuses.retain(|group| group.is_share || !group.topics.is_empty());
-        self.renewal_records(groups, topics).into_iter().for_each(|record| self.plan.append(record));
+        self.renewal_records(groups, topics, waiting).into_iter().for_each(|record| self.plan.append(record));
         self.plan.reply_after_commit(token, GroupReply::MirroredOffsets(Ok(statuses)));
     }
 
@@ -152,7 +162,9 @@ impl GroupPlanner<'_> {
         groups: &GroupTable,
         id: &str,
         topics: &SortedMap<String, TopicId>,
+        waiting: &WaitingGroups,
     ) -> MirroredGroupStatus {
+        let is_reading = |name: &str| self.is_consuming(groups, id, name) && !is_waiting(waiting, id, name);
         let mut status = MirroredGroupStatus { id: id.to_owned(), ..MirroredGroupStatus::default() };
         match groups.find(id) {
             Some(Group::Share(_)) => return MirroredGroupStatus { is_share: true, ..status },
@@ -167,13 +179,13 @@ impl GroupPlanner<'_> {
             let offsets = SortedMap::from_iter(
                 offsets.map(|(index, value)| (*index, (Offset(value.offset), value.metadata.clone()))),
             );
-            let is_active_locally = self.is_active_locally(groups, id, name, Uuid(topic_id.0));
+            let is_active_locally = self.has_committed(id, name, Uuid(topic_id.0)) || is_reading(name);
             if is_active_locally || !offsets.is_empty() {
                 status.topics.insert(*topic_id, MirroredGroupTopic { is_active_locally, offsets });
             }
         }
         if status.has_members {
-            for (_, topic_id) in topics.iter().filter(|(name, _)| self.is_consuming(groups, id, name)) {
+            for (_, topic_id) in topics.iter().filter(|(name, _)| is_reading(name)) {
                 status.topics.entry(*topic_id).or_default().is_active_locally = true;
             }
         }
@@ -191,16 +203,18 @@ impl GroupPlanner<'_> {
         &self,
         groups: &GroupTable,
         topics: &SortedMap<String, TopicId>,
+        waiting: &WaitingGroups,
     ) -> Vec<CoordinatorRecord> {
         let (mut renewals, mut bytes) = (Vec::new(), 0);
         for (group_id, offsets) in &self.durable.offsets {
             for (topic, partitions) in offsets.iter().filter(|(topic, _)| topics.contains_key(*topic)) {
-                let is_adopted = match groups.find(group_id) {
+                let is_subscribed = match groups.find(group_id) {
                     Some(Group::Classic(group)) => {
                         !group.is_empty() && group.is_subscription_known() && group.is_subscribed_to(topic)
                     }
                     other => other.is_some_and(|group| group.is_subscribed_to(topic)),
                 };
+                let is_adopted = is_subscribed && !is_waiting(waiting, group_id, topic);
                 let leader_epoch = if is_adopted { -1 } else { COPIED_EPOCH };
                 for (index, old) in partitions {
                     // Skip partitions with a pending offset: a later record would override the offset that the
@@ -266,15 +280,19 @@ impl GroupPlanner<'_> {
     }
 
     /// Whether the group is consuming `topic` on this cluster, or has committed its own offsets for the topic
-    /// here. Offsets in a deleted topic of the same name do not count. They remain if the coordinator was offline
-    /// during the deletion.
+    /// here.
     fn is_active_locally(&self, groups: &GroupTable, group_id: &str, topic: &str, topic_id: Uuid) -> bool {
         // Some clients, such as Flink, commit without ever joining the group.
+        self.has_committed(group_id, topic, topic_id) || self.is_consuming(groups, group_id, topic)
+    }
+
+    /// Whether the group has its own offsets for `topic`. Offsets in a deleted topic of the same name do not count.
+    /// They remain if the coordinator was offline during the deletion.
+    fn has_committed(&self, group_id: &str, topic: &str, topic_id: Uuid) -> bool {
         let offsets = self.durable.offsets.get(group_id).and_then(|topics| topics.get(topic));
-        let has_committed = offsets.into_iter().flatten().any(|(_, offset)| {
+        offsets.into_iter().flatten().any(|(_, offset)| {
             offset.leader_epoch != COPIED_EPOCH && super::matches_topic_id(offset, topic_id)
-        });
-        has_committed || self.is_consuming(groups, group_id, topic)
+        })
     }
 
     fn copied_records(
