@@ -33,6 +33,16 @@ fn has_given_access(revoked: &Acl, grant: &Acl, topic: &str) -> bool {
     revoked.resource_type == ResourceType::Topic && shares_user(revoked, grant) && revoked.covers_name(topic)
 }
 
+/// Asks for a decision about the copied `grants` on missing topics, which a mirror with `--no-acls` cannot check.
+fn unchecked_grants_finding(grants: &[String]) -> MirrorFinding {
+    let sentence = format!(
+        "These copied ACLs will open topics that are created later, and only a mirror with --acls sees whether the source \
+         has removed them: {}. `highwater acl remove` ends them.",
+        format_name_list(grants)
+    );
+    MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+}
+
 impl SyncDraft<'_> {
     /// Returns `source_acls` without the new grants that the target controls or that another stage excludes.
     pub(super) fn withhold_grants(
@@ -528,6 +538,7 @@ impl SyncDraft<'_> {
         let of_siblings = self.copied_by_siblings.difference(&self.copied_rules);
         let of_siblings =
             of_siblings.filter(|rule| catalog.acls.is_none() && matches!(rule, CopiedRule::Acl(_)));
+        let mut unchecked = Vec::new();
         for rule in self.copied_rules.iter().chain(of_siblings) {
             let (acl, reason) = match (rule, &catalog.acls) {
                 (CopiedRule::ReleasedAcl(acl), _) if !self.image().security().acls.contains(acl) => {
@@ -565,8 +576,20 @@ impl SyncDraft<'_> {
                         .with_topics(exposed)
                         .needing(Decision::Acls),
                 );
+            } else if catalog.acls.is_none() && self.opens_only_future_topics(acl, topics) {
+                unchecked.push(acl.to_string());
             }
         }
+        self.findings.extend((!unchecked.is_empty()).then(|| unchecked_grants_finding(&unchecked)));
+    }
+
+    /// Whether `acl` is an effective grant on topics that do not exist yet, and a promotion follows.
+    fn opens_only_future_topics(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+        acl.permission == Permission::Allow
+            && topics.is_copying()
+            && topics.covers_only_missing_topics(self.image(), acl)
+            && self.image().security().acls.contains(acl)
+            && Authorizer::from_config(self.context.static_config).is_some()
     }
 
     /// Returns a finding if the source has revoked `acl`, and another of its mirrors has copied and still keeps it.

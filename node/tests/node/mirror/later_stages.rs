@@ -144,6 +144,20 @@ fn excluding_a_denied_user_does_not_open_a_later_stage() {
 }
 
 #[test]
+fn a_second_attempt_without_acls_asks_about_the_grants_on_missing_topics() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user leaver --operation all --topic team. --prefix");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        start_stage(old, new, "orders --no-acls");
+        new.assert_output("mirror promote old", 1, "will open topics that are created later");
+        new.run_ok("acl remove --user leaver");
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
