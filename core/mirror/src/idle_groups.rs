@@ -2,18 +2,45 @@
 //!
 //! After a promotion, the source may drop a group's offsets, so the copied offsets can be the only ones. They are saved
 //! when the topic is deleted, and the next copy uses them only if the source no longer has its own.
+//!
+//! The entries also name the groups that a later mirror must find, even if its user may not list them.
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::offsets::{SourceGroup, select_advice};
 use crate::plan::source_record;
-use crate::rollback::{current_source_offsets, entries_from_earlier_copies, removal_record, source_key};
+use crate::rollback::{
+    current_source_offsets, entries_from_earlier_copies, entries_of, removal_record, source_key,
+};
 use crate::saved_offsets::list_offsets;
 use crate::selection::{MirrorSelection, selection_of};
 use highwater_core::metadata::{
     CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SourceRecord,
 };
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
+
+/// Returns the groups that are known to have had offsets at the source in the topics that `mirror` is copying, each with
+/// whether it is a share group. The source does not list a group that the mirror's user may not describe.
+pub fn known_source_groups(image: &MetadataImage, mirror: &str) -> SortedSet<(String, bool)> {
+    let mut groups = SortedSet::new();
+    for (key, saved, topic) in entries_of(image, mirror) {
+        let was_at_source = match key.origin {
+            CommitOrigin::Copied => true,
+            CommitOrigin::Source => !saved.offsets.is_empty(),
+            CommitOrigin::Target | CommitOrigin::Doubtful => false,
+        };
+        if was_at_source && image.mirrors().role_of(topic.id).is_some() {
+            groups.insert((key.group.clone(), saved.is_share));
+        }
+    }
+    groups
+}
+
+/// Whether an entry only records that its group reads the topic at the source.
+pub(crate) fn is_name_only(key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
+    key.origin == CommitOrigin::Copied && saved.offsets.is_empty()
+}
 
 /// Plans to turn the copied offsets that the source has lost into the group's own saved offsets, and to discard the
 /// others. `source_groups` must contain all groups that the mirror selects.
@@ -61,7 +88,8 @@ pub(crate) fn unmatched_findings(
 ) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for (key, saved, topic) in entries_from_earlier_copies(image, mirror, CommitOrigin::Copied) {
-        if selection.is_group_unmatched(&key.group) && image.mirrors().role_of(topic.id).is_some() {
+        let is_copying = image.mirrors().role_of(topic.id).is_some();
+        if is_copying && selection.is_group_unmatched(&key.group) && !is_name_only(key, saved) {
             let text = format!(
                 "the group {} had offsets in the deleted copy, and gets none in this one.{} {}",
                 key.group,

@@ -340,7 +340,7 @@ pub fn save_target_offsets(
             }
             entries.push((key, saved));
         }
-        entries.extend(copied_offsets_in_promoted_topics(image, group));
+        entries.extend(copied_offset_entries(image, group));
     }
     for (cluster_id, name) in topics.iter().filter_map(|id| source_and_name(image, *id)) {
         if image.mirrors().history().has_unsaved_offsets(&cluster_id, &name) {
@@ -356,8 +356,9 @@ pub fn save_target_offsets(
     records
 }
 
-/// Returns the entries that [`idle_groups`](crate::idle_groups) resolves in the next copy.
-fn copied_offsets_in_promoted_topics(
+/// Returns the entries that [`idle_groups`](crate::idle_groups) resolves in the next copy. Until a promotion, the source
+/// owns the offsets, so an entry has none, and only records that the group reads the topic.
+fn copied_offset_entries(
     image: &MetadataImage,
     group: &MirroredGroupStatus,
 ) -> Vec<(SavedOffsetsKey, SavedOffsets)> {
@@ -365,9 +366,11 @@ fn copied_offsets_in_promoted_topics(
     for (&id, target) in group.topics.iter().filter(|(_, target)| !target.is_active_locally) {
         let key = key_for(image, id, &group.id, CommitOrigin::Copied);
         let Some((key, topic)) = key.zip(image.topic_by_id(id)) else { continue };
-        let offsets = shared_offsets(image, id, &target.offsets);
-        if image.mirrors().role_of(id).is_none() && !offsets.is_empty() {
-            let entry = SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, BEFORE_MOVE) };
+        let mut entry = SavedOffsets { is_share: group.is_share, ..empty_entry(topic, BEFORE_MOVE) };
+        if image.mirrors().role_of(id).is_none() {
+            entry.offsets = shared_offsets(image, id, &target.offsets);
+        }
+        if !target.offsets.is_empty() {
             entries.push((key, entry));
         }
     }

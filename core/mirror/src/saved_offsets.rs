@@ -437,9 +437,9 @@ fn entries_in_state<'a>(
     group: &str,
     state: SavedOffsetsState,
 ) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
-    let entries =
-        image.mirrors().history().all_offsets().filter(|(key, _)| key.origin != CommitOrigin::Source);
+    let entries = image.mirrors().history().all_offsets();
     entries
+        .filter(|(key, saved)| key.origin != CommitOrigin::Source && !idle_groups::is_name_only(key, saved))
         .filter(|(key, saved)| key.cluster_id == cluster_id && key.group == group && saved.state == state)
         .collect()
 }

@@ -30,7 +30,8 @@ pub enum CommitOrigin {
     Source,
     /// The offsets that a migrated group had in a copy when that copy was deleted.
     Target,
-    /// The copied offsets of a group that had not run in a promoted topic when that topic was deleted.
+    /// The copied offsets of a group that had not run in a promoted topic when that topic was deleted. For any other
+    /// deleted copy, the entry has no offsets, and only records that the group reads the topic at the source.
     Copied,
     /// Like `Target`, for offsets that are only reported, because restoring them could make the group skip records.
     Doubtful,

@@ -11,6 +11,7 @@ use highwater_core::metadata::{Controller, MirrorRecord, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::idle_groups::known_source_groups;
 use highwater_mirror::message::{
     AttachedOffset, GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest,
     MirrorControlReply, MirrorRejection, MirrorScope,
@@ -134,9 +135,10 @@ pub(crate) async fn sync_offsets(
     let (source, selection) = run.source()?;
     let (target_groups, empty) = (read_groups_of_all_stages(mirrors, &run.name).await, TargetGroups::new());
     let readable_groups = target_groups.as_ref().unwrap_or(&empty);
-    let known = Vec::from_iter(
-        following_groups(readable_groups, selection).map(|group| (group.id.clone(), group.is_share)),
-    );
+    let mut known = known_source_groups(&mirrors.host.image(), &run.name);
+    known
+        .extend(following_groups(readable_groups, selection).map(|group| (group.id.clone(), group.is_share)));
+    let known = Vec::from_iter(known);
     let mut read = source.groups(selection, &known, !promoting.is_empty()).await?;
     let source_ids = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
     let is_all_read = read.findings.iter().all(|finding| !finding.verdict.blocks_promotion());
@@ -171,7 +173,9 @@ pub(crate) async fn sync_offsets(
         // If the conflicts were not persisted, the next round must detect the same changes again.
         *run.syncing.offset_tracker.lock() = tracker;
     }
-    let should_check_unmatched = read.has_unselected_groups() && target.should_check_unmatched(selection);
+    let has_unselected_groups =
+        read.has_unselected_groups() || known.iter().any(|(id, _)| selection.is_group_unmatched(id));
+    let should_check_unmatched = has_unselected_groups && target.should_check_unmatched(selection);
     compared.findings.extend(read.findings);
     compared.unsettled_groups.extend(
         following_groups(readable_groups, selection)
@@ -184,7 +188,7 @@ pub(crate) async fn sync_offsets(
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
     rollback::sync_saved_offsets(mirrors, target, source_groups).await?;
     if should_check_unmatched {
-        let (unmatched, denied) = source.unmatched_groups(selection).await?;
+        let (unmatched, denied) = source.unmatched_groups(selection, &known).await?;
         compared.findings.extend(target.unmatched_findings(&unmatched.groups, &denied));
         compared.findings.extend(unmatched.findings);
     }

@@ -99,12 +99,14 @@ impl SourceClient {
     }
 
     /// Reads the offsets of the source's groups that `selection` neither includes nor excludes explicitly. Also returns
-    /// the ids of those that the mirror's user may not describe.
+    /// the ids of those that the mirror's user may not describe. `known_groups` is as in [`Self::groups`].
     pub(crate) async fn unmatched_groups(
         &self,
         selection: &MirrorSelection,
+        known_groups: &[(String, bool)],
     ) -> Result<(SourceGroups, Vec<String>), SourceError> {
-        let mut all = self.filtered_groups(&|id: &str| selection.is_group_unmatched(id), &[], false).await?;
+        let mut all =
+            self.filtered_groups(&|id: &str| selection.is_group_unmatched(id), known_groups, false).await?;
         let denied = all.rejected.extract_if(.., |(_, code)| *code == ErrorCode::GroupAuthorizationFailed);
         let denied = Vec::from_iter(denied.map(|(id, _)| id));
         all.excluded.clear();

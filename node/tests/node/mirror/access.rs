@@ -3,6 +3,7 @@
 use super::harness::{
     Operator, numbers, start_broker, start_with_acls, web_ui_status, with_pair, with_test_settings,
 };
+use super::waves::{commit, create_orders};
 use crate::broker::harness::Serve;
 use crate::ports::stable_address;
 
@@ -200,4 +201,23 @@ fn offsets_that_only_the_target_has_and_late_records_are_reported() {
     new.assert_output("mirror promote old --dry-run", 1, "would be promoted and writable: payments");
     new.assert_output("mirror promote old", 1, "now promoted and writable: payments");
     new.run_ok("mirror promote old payments");
+}
+
+#[test]
+fn a_second_attempt_names_the_groups_that_it_may_no_longer_list() {
+    with_pair(start_with_acls, |old, new| {
+        create_orders(old, 2);
+        old.run_ok("group reset-offsets audit --topic orders --to-offset 3 --execute");
+        new.mirror(old);
+        commit(new, 6);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        old.run_ok("acl allow --user app --operation read --group audit --group billing");
+        old.run_ok("acl allow --user admin --operation all --cluster");
+        new.run_ok(&format!("mirror create old --from {} --interval 100ms --no-acls", old.address));
+        new.assert_output("mirror verify old", 1, "describe permission on the group audit, billing");
+        new.run_ok("mirror create old --groups other");
+        new.assert_output("mirror promote old", 1, "may not describe them at the source: audit, billing");
+        new.run_ok("mirror create old --exclude-groups audit,billing --wait");
+        new.run_ok("mirror promote old --accept offsets");
+    });
 }
