@@ -322,9 +322,10 @@ fn describe(
         }
         SavedOffsetsState::Restored => {
             let remedy = restored_remedy(image, Some(selection), key, saved);
-            let source = offsets_left_at_source(image, key)
-                .map(|left| list_offsets("The source had", &left.offsets))
-                .unwrap_or_default();
+            // No round updates the recorded offsets of a group that the mirror does not select.
+            let left =
+                if selection.is_group_selected(group) { offsets_left_at_source(image, key) } else { None };
+            let source = left.map(|left| list_offsets("The source had", &left.offsets)).unwrap_or_default();
             return format!(
                 "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}"
             );

@@ -495,7 +495,7 @@ fn an_excluded_group_is_told_to_reset_its_restored_offsets() {
         start_stage(old, new, "orders --exclude-groups billing");
         let reset = "group reset-offsets billing --topic orders:0 --to-offset 2 --execute";
         let refusal = new.assert_output("mirror promote old", 1, "look up its current offsets");
-        assert!(!refusal.contains("--to-offset 2"), "{refusal}");
+        assert!(!refusal.contains("--to-offset 2") && !refusal.contains("The source had"), "{refusal}");
         new.run_ok(reset);
         new.run_ok("mirror promote old");
     });
