@@ -10,12 +10,13 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::ReportBackoff;
-use highwater_core::metadata::{Mirror, MirrorPhase};
+use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion::PROMOTION_IDLE_TIMEOUT;
+use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use highwater_mirror::status::{MirrorStatus, PartitionStatus};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -110,7 +111,9 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     note(dry_run::NOTHING_CHANGED);
     let copies = Vec::from_iter(status.copies());
     check_earlier_topics(&status, &copies, &findings, "would be")?;
-    check_retry(copies.is_empty(), &findings)?;
+    if copies.is_empty() {
+        check_retry(scope, &status, &findings)?;
+    }
     findings::check_has_topics(&scope.mirror, status.topics.len(), &findings)
 }
 
@@ -157,7 +160,10 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             findings.extend(findings::already_writable_notes(&before));
             // Topics that have failed over are writable too, and the command may have created its first copies.
             let topic_count = before.topics.len().max(promoted.len());
-            let outcome = check_outcome(args, &before, &promoted, &findings);
+            let mut outcome = check_outcome(args, &before, &promoted, &findings);
+            if is_repeated && outcome.is_ok() {
+                outcome = check_retry(scope, &before, &findings::within(&findings, &scope.topics));
+            }
             let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::after_promotion));
             let keeps_longer = before.mirror.has_local_retention;
             let has_gap = |it: &PartitionStatus| {
@@ -182,7 +188,6 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
         })
     };
-    let outcome = outcome.and_then(|()| check_retry(is_repeated, &findings));
     let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, topic_count, &findings));
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
@@ -229,14 +234,37 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     outcome
 }
 
-/// Fails if the command has nothing new to promote, and the clusters differ.
-fn check_retry(is_repeated: bool, findings: &[MirrorFinding]) -> Result<(), CliError> {
-    if is_repeated && findings.iter().any(|it| it.verdict == FindingVerdict::Differs) {
-        return Err(CliError::new(
-            "nothing new is promoted, and the clusters differ\n  name topics to check only those",
-        ));
+/// Checks a command that has nothing new to promote. Fails if the clusters differ, or if the current stage is empty.
+fn check_retry(
+    scope: &MirrorScope,
+    status: &MirrorStatus,
+    findings: &[MirrorFinding],
+) -> Result<(), CliError> {
+    let is_whole_mirror = scope.topics.is_empty();
+    if findings.iter().any(|it| it.verdict == FindingVerdict::Differs) {
+        let advice =
+            if is_whole_mirror { "name topics to check only those" } else { "resolve the differences above" };
+        return Err(CliError::new(format!("nothing new is promoted, and the clusters differ\n  {advice}")));
+    }
+    if is_whole_mirror && is_stage_empty(status)? {
+        return Err(CliError::new(format!(
+            "nothing new is promoted, because --topics matches none of this mirror's topics\n  `highwater mirror create \
+             {} --topics NAMES` selects others; to check an earlier stage, name its topics",
+            status.name
+        )));
     }
     Ok(())
+}
+
+/// Whether all of a mirror's topics stem from an earlier `--topics`, as after a mistyped stage.
+fn is_stage_empty(status: &MirrorStatus) -> Result<bool, CliError> {
+    // An excluded topic still belongs to its stage.
+    let selection =
+        MirrorSelection::compile(&status.mirror, &MirrorOptions::default()).map_err(CliError::new)?;
+    let is_selected = |name: &str| selection.decide_topic(name, false) == TopicDecision::Copied;
+    Ok(!status.topics.is_empty()
+        && !status.topics.iter().any(|topic| is_selected(&topic.name))
+        && !status.findings().iter().any(MirrorFinding::is_moved_earlier))
 }
 
 /// Fails if a decision has come up during the promotion, or if it has added topics while earlier ones differ.

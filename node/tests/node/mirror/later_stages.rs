@@ -158,6 +158,21 @@ fn a_second_attempt_without_acls_asks_about_the_grants_on_missing_topics() {
 }
 
 #[test]
+fn promoting_a_mistyped_stage_fails() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror create old --topics refnds");
+        for command in ["mirror promote old --dry-run", "mirror promote old"] {
+            let output = new.assert_output(command, 1, "--topics matches none of this mirror's topics");
+            assert!(!output.contains("producers can write"), "{output}");
+        }
+        new.run_ok("mirror promote old orders");
+    });
+}
+
+#[test]
 fn a_later_stage_ends_earlier_exclusions_only_by_name() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
