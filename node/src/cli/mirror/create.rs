@@ -188,7 +188,8 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let preview_request =
             MirrorControlRequest::DryRun(define(name.clone(), mirror.clone(), Box::new(options.clone())));
         if args.dry_run.is_set() {
-            return preview(&client, args, &preview_request, output).await;
+            let notes = preview(&client, args, &preview_request, output).await?;
+            return check_exclusions_ended(should_copy_excluded_acls, &notes);
         }
         // Even a mirror without topics changes ACLs, offsets and schemas, so a command that must fail creates none.
         if args.wait
@@ -206,10 +207,6 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
             MirrorControlRequest::Define { name, mirror, options: Box::new(options) }
         };
         let mut notes = controller::notes(controller::send(&client, &command).await?)?;
-        let inherited_exclusion = notes
-            .iter()
-            .find(|note| should_copy_excluded_acls && note.starts_with(EXCLUDED_BY_OTHER_MIRROR))
-            .cloned();
         if args.wait {
             // The wait ends with the outcome of each restore.
             notes.retain(|note| !note.contains(RESTORE_PENDING));
@@ -219,11 +216,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         let created = Created { mirror: view.name, source: view.source, topics, notes };
         output.print(&created, human)?;
-        if let Some(reason) = inherited_exclusion {
-            return Err(CliError::new(format!(
-                "--end-exclusion and --no-exclusions end only this mirror's own exclusions\n  {reason}"
-            )));
-        }
+        check_exclusions_ended(should_copy_excluded_acls, &created.notes)?;
         if args.wait {
             let reported = &created.notes[..created.notes.len().min(NOTES_MAX)];
             wait_for_copy(&client, &scope, &selection, reported).await?;
@@ -232,18 +225,29 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// Sends the dry run `command`, and prints the result. Fails if `--wait` would find nothing to copy.
+/// Sends the dry run `command`, and prints and returns its notes. Fails if `--wait` would find nothing to copy.
 async fn preview(
     client: &Client,
     args: &CreateArgs,
     command: &MirrorControlRequest,
     output: Output,
-) -> Result<(), CliError> {
+) -> Result<Vec<String>, CliError> {
     let notes = controller::notes(controller::send(client, command).await?)?;
     if args.wait {
         check_has_something_to_copy(&notes)?;
     }
-    dry_run::print(&args.name, MirrorControlReply::Done(notes), output)
+    dry_run::print(&args.name, MirrorControlReply::Done(notes.clone()), output)?;
+    Ok(notes)
+}
+
+/// Fails if the flags end an exclusion of ACLs, but the `notes` say that the exclusion of another mirror still applies.
+fn check_exclusions_ended(should_copy_excluded_acls: bool, notes: &[String]) -> Result<(), CliError> {
+    match notes.iter().find(|note| note.starts_with(EXCLUDED_BY_OTHER_MIRROR)) {
+        Some(reason) if should_copy_excluded_acls => Err(CliError::new(format!(
+            "--end-exclusion and --no-exclusions end only this mirror's own exclusions\n  {reason}"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Fails if the `notes` of a dry run say that other mirrors have taken all selected topics.

@@ -349,7 +349,7 @@ fn create_fails_if_a_pause_or_another_mirrors_exclusion_defeats_its_flags() {
         old.run_ok("acl allow --user legacy --operation read --group legacy");
         complete_stage(old, new, "orders --exclude-acls legacy");
         start_stage(old, new, "refunds");
-        for flag in ["--end-exclusion legacy", "--no-exclusions"] {
+        for flag in ["--end-exclusion legacy", "--no-exclusions", "--no-exclusions --dry-run"] {
             new.assert_output(&format!("mirror create old {flag}"), 1, "only this mirror's own exclusions");
         }
         new.run_ok("mirror pause old");
