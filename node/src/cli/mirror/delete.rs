@@ -75,99 +75,7 @@ struct Deleted {
 
 /// Deletes a mirror. One that does not exist is no error, so that the command can be repeated.
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
-    let deleted = args.connect.run(|client| async move {
-        let all = controller::all(&client).await?;
-        let known = all.iter().find(|mirror| mirror.name == args.name);
-        let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
-        if known.is_none()
-            && let Some(error) = controller::topic_as_mirror_error(&all, "delete", &scope)
-        {
-            return Err(error);
-        }
-        if known.is_none() && !all.is_empty() {
-            let names = Vec::from_iter(all.iter().map(|mirror| &mirror.name));
-            note(format!("these mirrors exist, and are not deleted: {}", format_name_list(&names)));
-        }
-        if all.is_empty() {
-            note("this cluster has no mirrors; -b HOST:PORT names the cluster that has the copy");
-        }
-        let should_compare =
-            known.is_some_and(|it| !it.topics.is_empty() && (args.delete_topics || it.copies().is_empty()));
-        // A comparison also copies the last offsets of groups, and may create copies.
-        let mut compared =
-            if should_compare { Some(controller::compared(&client, "delete", &scope).await?) } else { None };
-        let names = |is_own: bool| {
-            let topics = compared.as_ref().or(known).into_iter().flat_map(|mirror| &mirror.topics);
-            Vec::from_iter(topics.filter(|it| it.phase.is_writable() == is_own).map(|it| it.name.clone()))
-        };
-        let deleted_topics = names(false);
-        let dry_run = args.dry_run.is_set() || (args.delete_topics && !args.execute);
-        let kept_topics = names(true);
-        let is_refused = !deleted_topics.is_empty() && !args.delete_topics;
-        if is_refused && dry_run {
-            return Err(CliError::new(still_copying_rejection(
-                &args.name,
-                &format_name_list(&deleted_topics),
-            )));
-        }
-        let mut found = FindingsReport::default();
-        let mut impact = DeletionImpact::default();
-        if !is_refused && let Some(status) = &mut compared {
-            impact = assess(&client, status).await;
-            if !deleted_topics.is_empty() {
-                impact.retain_affected_groups(status);
-            }
-            if !args.force {
-                check_losses(args, status, &impact)?;
-            }
-            if args.execute && !args.force {
-                check_no_consumers(&client, &deleted_topics).await?;
-            }
-            if !kept_topics.is_empty() {
-                found = remaining_findings(status, &deleted_topics);
-            }
-            found.notes.extend(only_copies_note(args, &impact));
-            found.notes.extend((!deleted_topics.is_empty()).then(|| UNKNOWN_CONSUMERS.to_owned()));
-            let lost = impact.lost_positions(&status.moved_groups);
-            if !deleted_topics.is_empty() && !lost.is_empty() {
-                found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&lost)));
-            }
-        }
-        if dry_run {
-            // A controller of an earlier release rejects this request.
-            let command = MirrorControlRequest::PreviewDeletion(args.name.clone());
-            let notes = controller::send(&client, &command).await.and_then(controller::notes);
-            found.notes.extend(notes.unwrap_or_else(|_| vec![UNKNOWN_HISTORY.to_owned()]));
-        } else if known.is_some() {
-            let command =
-                MirrorControlRequest::Delete { name: args.name.clone(), delete_topics: args.execute };
-            let notes = controller::notes(controller::send(&client, &command).await?)?;
-            found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
-        }
-        if let Some(status) = compared.as_ref().or(known) {
-            let is_rolled_back =
-                |topic: &str| kept_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
-            let should_report_fence =
-                |topic: &str| deleted_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
-            found.notes.extend(blocked_client_notes(
-                status,
-                is_rolled_back,
-                should_report_fence,
-                &found.notes,
-            ));
-        }
-        if !kept_topics.is_empty() {
-            let stranded =
-                compared.and_then(|status| stranded_groups_note(&status, &impact, &all, &found.notes));
-            found.notes.extend(stranded);
-        }
-        drop_superseded_loss(&mut found.notes);
-        if known.is_some_and(|status| status.mirror.schemas_url.is_some()) {
-            found.notes.push(SCHEMAS_STAY.to_owned());
-        }
-        let existed = known.is_some();
-        Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics, found })
-    })?;
+    let deleted = args.connect.run(|client| async move { delete(&client, args).await })?;
     output.print(&deleted, human)?;
     if args.dry_run.is_set() {
         note("nothing has changed, because of --dry-run");
@@ -177,14 +85,145 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Says where the source still blocks the clients of rolled-back topics, unless the `reported` notes do. Names
-/// the fences of the topics whose producers may return to the source, which `should_report_fence` accepts.
-fn blocked_client_notes(
-    status: &MirrorStatus,
-    is_rolled_back: impl Fn(&str) -> bool,
-    should_report_fence: impl Fn(&str) -> bool,
-    reported: &[String],
-) -> Vec<String> {
+async fn delete(client: &Client, args: &DeleteArgs) -> Result<Deleted, CliError> {
+    let all = controller::all(client).await?;
+    let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
+    let known = find_mirror(&all, &scope)?;
+    let should_compare =
+        known.is_some_and(|it| !it.topics.is_empty() && (args.delete_topics || it.copies().is_empty()));
+    // A comparison also copies the last offsets of groups, and may create copies.
+    let mut compared =
+        if should_compare { Some(controller::compared(client, "delete", &scope).await?) } else { None };
+    let mut deleted = Deleted::planned(args, compared.as_ref().or(known));
+    let is_refused = !deleted.deleted_topics.is_empty() && !args.delete_topics;
+    if is_refused && deleted.dry_run {
+        let topics = format_name_list(&deleted.deleted_topics);
+        return Err(CliError::new(still_copying_rejection(&args.name, &topics)));
+    }
+    let mut impact = DeletionImpact::default();
+    if !is_refused && let Some(status) = &mut compared {
+        impact = check_impact(client, args, status, &deleted.deleted_topics).await?;
+        deleted.report_impact(args, status, &impact);
+    }
+    let notes = send_deletion(client, args, &deleted).await?;
+    deleted.found.notes.extend(notes);
+    if let Some(status) = compared.as_ref().or(known) {
+        let notes = blocked_client_notes(status, &deleted);
+        deleted.found.notes.extend(notes);
+    }
+    let notes = &mut deleted.found.notes;
+    if !deleted.kept_topics.is_empty() {
+        let stranded = compared.and_then(|status| stranded_groups_note(&status, &impact, &all, notes));
+        notes.extend(stranded);
+    }
+    drop_superseded_loss(notes);
+    if known.is_some_and(|status| status.mirror.schemas_url.is_some()) {
+        notes.push(SCHEMAS_STAY.to_owned());
+    }
+    Ok(deleted)
+}
+
+/// Returns the mirror of `scope`. If it does not exist, prints a hint at what the operator may have meant.
+fn find_mirror<'a>(
+    all: &'a [MirrorStatus],
+    scope: &MirrorScope,
+) -> Result<Option<&'a MirrorStatus>, CliError> {
+    if let Some(known) = all.iter().find(|mirror| mirror.name == scope.mirror) {
+        return Ok(Some(known));
+    }
+    if let Some(error) = controller::topic_as_mirror_error(all, "delete", scope) {
+        return Err(error);
+    }
+    if all.is_empty() {
+        note("this cluster has no mirrors; -b HOST:PORT names the cluster that has the copy");
+    } else {
+        let names = Vec::from_iter(all.iter().map(|mirror| &mirror.name));
+        note(format!("these mirrors exist, and are not deleted: {}", format_name_list(&names)));
+    }
+    Ok(None)
+}
+
+/// Returns what the deletion of a mirror and its `copies` affects. Fails if that needs `--force`.
+async fn check_impact(
+    client: &Client,
+    args: &DeleteArgs,
+    status: &mut MirrorStatus,
+    copies: &[String],
+) -> Result<DeletionImpact, CliError> {
+    let impact = assess(client, status).await;
+    if !copies.is_empty() {
+        impact.retain_affected_groups(status);
+    }
+    if !args.force {
+        check_losses(args, status, &impact)?;
+    }
+    if args.execute && !args.force {
+        check_no_consumers(client, copies).await?;
+    }
+    Ok(impact)
+}
+
+/// Has the controller carry out or preview the deletion, and returns its notes.
+async fn send_deletion(
+    client: &Client,
+    args: &DeleteArgs,
+    deleted: &Deleted,
+) -> Result<Vec<String>, CliError> {
+    if deleted.dry_run {
+        // A controller of an earlier release rejects this request.
+        let command = MirrorControlRequest::PreviewDeletion(args.name.clone());
+        let notes = controller::send(client, &command).await.and_then(controller::notes);
+        return Ok(notes.unwrap_or_else(|_| vec![UNKNOWN_HISTORY.to_owned()]));
+    }
+    if !deleted.existed {
+        return Ok(Vec::new());
+    }
+    let command = MirrorControlRequest::Delete { name: args.name.clone(), delete_topics: args.execute };
+    let mut notes = controller::notes(controller::send(client, &command).await?)?;
+    notes.retain(|note| !note.starts_with(DELETED_TOPICS_PREFIX));
+    Ok(notes)
+}
+
+impl Deleted {
+    /// Returns the result that `args` would have for the mirror with this `status`, without findings.
+    fn planned(args: &DeleteArgs, status: Option<&MirrorStatus>) -> Self {
+        let names = |is_writable: bool| {
+            let topics = status.into_iter().flat_map(|mirror| &mirror.topics);
+            topics.filter(|it| it.phase.is_writable() == is_writable).map(|it| it.name.clone()).collect()
+        };
+        Self {
+            mirror: args.name.clone(),
+            existed: status.is_some(),
+            dry_run: args.dry_run.is_set() || (args.delete_topics && !args.execute),
+            deleted_topics: names(false),
+            kept_topics: names(true),
+            found: FindingsReport::default(),
+        }
+    }
+
+    /// Adds the differences that outlive the mirror, and what is lost with the deleted copies.
+    fn report_impact(&mut self, args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpact) {
+        if !self.kept_topics.is_empty() {
+            self.found = remaining_findings(status, &self.deleted_topics);
+        }
+        self.found.notes.extend(only_copies_note(args, impact));
+        if self.deleted_topics.is_empty() {
+            return;
+        }
+        self.found.notes.push(UNKNOWN_CONSUMERS.to_owned());
+        let lost = impact.lost_positions(&status.moved_groups);
+        if !lost.is_empty() {
+            self.found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&lost)));
+        }
+    }
+}
+
+/// Says where the source still blocks the clients of rolled-back topics, unless the notes of `deleted` already do. Also
+/// names the fences of the topics whose producers may return to the source.
+fn blocked_client_notes(status: &MirrorStatus, deleted: &Deleted) -> Vec<String> {
+    let is_deleted = |topic: &str| deleted.deleted_topics.iter().any(|it| it == topic);
+    let is_rolled_back = |topic: &str| deleted.kept_topics.is_empty() || is_deleted(topic);
+    let should_report_fence = |topic: &str| deleted.deleted_topics.is_empty() || is_deleted(topic);
     let (fences, others): (Vec<_>, Vec<_>) = status
         .findings()
         .iter()
@@ -197,7 +236,7 @@ fn blocked_client_notes(
     let fenced = Vec::from_iter(fences.iter().flat_map(|it| &it.topics).map(String::as_str));
     let command = unfence_command(&status.mirror, &fenced);
     let mut notes = Vec::new();
-    if !fenced.is_empty() && !reported.iter().any(|note| note.contains(&command)) {
+    if !fenced.is_empty() && !deleted.found.notes.iter().any(|note| note.contains(&command)) {
         notes.push(format!(
             "The source still denies all writes to {}. Where `promote --fence` did that and the producers return to \
              the source, remove its ACLs there: {command}.", format_name_list(&fenced)));
