@@ -98,7 +98,7 @@ impl<'a> TargetOffsets<'a> {
             _ if offsets.is_empty() => None,
             (Some(target_group), _) if target_group.has_members => Some(format!(
                 "The group {id} has members here. Stop them first. If they do not subscribe to a copied topic, \
- `highwater group delete-offsets {id} --topic TOPIC` makes the group follow the source in it."
+                 `highwater group delete-offsets {id} --topic TOPIC` makes the group follow the source in it."
             )),
             (Some(target_group), _) if target_group.is_share => {
                 Some(format!("{id} is a share group. {}", self.share_remedy(id, "TOPIC")))
