@@ -176,6 +176,11 @@ impl MirrorService {
             (!added.is_empty()).then(|| format!("would add ACLs: {}", plan::format_name_list(&added))),
         );
         notes.extend((!removed.is_empty()).then(|| format!("would remove ACLs: {}", removed.join(", "))));
+        notes.extend(mirror.schemas_url.as_ref().map(|url| {
+            format!(
+                "would copy the schemas of {url}; a dry run does not list the resulting changes or conflicts"
+            )
+        }));
         if after.mirrors().topics_of(name).next().is_none() {
             notes.splice(..0, empty_mirror_reason(&findings));
         }
