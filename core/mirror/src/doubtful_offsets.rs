@@ -37,8 +37,8 @@ pub(crate) fn has_reached(current: Option<&MirroredGroupTopic>, offsets: &Partit
     })
 }
 
-/// Plans to remove the entries that need no decision: the group has reached the offsets or has its own position in the
-/// new copy, or the topic is writable. `target.groups` must be complete.
+/// Plans to remove the entries that need no decision: the group has reached the offsets in every partition, or the
+/// topic is writable. `target.groups` must be complete.
 pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
     let mirrors = target.image.mirrors();
     let mut records = Vec::new();
@@ -46,9 +46,8 @@ pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
         entries_from_earlier_copies(target.image, target.mirror, CommitOrigin::Doubtful)
     {
         let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
-        let has_own_position = current.is_some_and(|it| it.is_active_locally);
         let is_writable = mirrors.role_of(topic.id).is_none();
-        if has_reached(current, &saved.offsets) || has_own_position || is_writable {
+        if has_reached(current, &saved.offsets) || is_writable {
             records.push(removal_record(key));
         }
     }

@@ -85,9 +85,10 @@ pub fn findings_for_groups(
                     is_migrating(image, mirror, topic) && own_offsets(key, saved, groups).is_none()
                 }
                 SavedOffsetsState::GroupReturned => {
-                    (is_return_unproven(image, key, saved) || is_behind_saved_offsets(key, saved, groups))
+                    let is_unproven =
+                        is_return_unproven(image, key, saved) && own_offsets(key, saved, groups).is_none();
+                    (is_unproven || is_behind_saved_offsets(key, saved, groups))
                         && is_migrating(image, mirror, topic)
-                        && own_offsets(key, saved, groups).is_none()
                 }
                 SavedOffsetsState::TopicWritable | SavedOffsetsState::GroupDeleted => false,
             };
@@ -156,11 +157,12 @@ fn offsets_ahead(
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
 ) -> Vec<(PartitionIndex, Offset)> {
-    let left = offsets_left_at_source(image, key);
-    let at_source =
-        |index: PartitionIndex| left.and_then(|it| it.offsets.get(&index)).map_or(Offset::ZERO, |it| it.0);
     let offsets = saved.offsets.iter().map(|(index, (offset, _))| (*index, *offset));
-    offsets.filter(|(index, offset)| *offset > at_source(*index)).collect()
+    offsets.filter(|(index, offset)| *offset > offset_left_at_source(image, key, *index)).collect()
+}
+
+fn offset_left_at_source(image: &MetadataImage, key: &SavedOffsetsKey, index: PartitionIndex) -> Offset {
+    offsets_left_at_source(image, key).and_then(|it| it.offsets.get(&index)).map_or(Offset::ZERO, |it| it.0)
 }
 
 /// Returns the group's current offsets in the entry's copy, if it has been active there.
@@ -185,7 +187,7 @@ fn differs_from_saved_offsets(
 }
 
 /// Whether the group has committed in the new copy, and has no restored offset left that could skip records. Until
-/// the promotion, only a lower offset replaces such an offset: a group that has advanced has skipped the same records.
+/// the promotion, the group must be back at its offset at the source: any higher one skips some of the same records.
 fn is_superseded(
     image: &MetadataImage,
     key: &SavedOffsetsKey,
@@ -197,7 +199,8 @@ fn is_superseded(
         |index: PartitionIndex, offset: Offset| current.get(&index).is_some_and(|it| it.0 != offset);
     let is_writable = image.mirrors().role_of(saved.copy_id).is_none();
     let is_resolved = |(index, offset): (PartitionIndex, Offset)| {
-        current.get(&index).is_some_and(|it| it.0 < offset || (is_writable && it.0 > offset))
+        let at_source = offset_left_at_source(image, key, index);
+        current.get(&index).is_some_and(|it| it.0 <= at_source || (is_writable && it.0 != offset))
     };
     saved.offsets.iter().any(|(index, (offset, _))| is_replaced(*index, *offset))
         && offsets_ahead(image, key, saved).into_iter().all(is_resolved)

@@ -47,7 +47,8 @@ pub(super) enum SourcePresence {
     /// It has members only at the source, and had none there at the last comparison.
     Rejoined,
     /// It has run only at the source while it was ahead in the target. Later work in the target does not end this
-    /// state, because that work starts beyond the records in question. A reset does.
+    /// state, because that work starts beyond the records in question. Nor does a reset that leaves the group ahead in
+    /// any partition.
     LastSeen,
     /// Its move was not observed, and it has not worked in the target since.
     Unknown,
@@ -160,8 +161,7 @@ impl GroupOffsetTracker {
             });
             if pair.target.is_active_locally {
                 let conflict = conflicts.get(&(group.to_owned(), pair.topic_name.to_owned())).copied();
-                tracked.presence =
-                    conflict.and_then(SourcePresence::from_conflict).unwrap_or(tracked.presence);
+                tracked.adopt_conflict(conflict, &pair.target.offsets);
                 has_returned |= tracked.target.is_some() && pair.has_source_commit_since(&tracked.source);
             }
         }
@@ -205,6 +205,17 @@ impl TrackedOffsets {
             // A group without offsets at the source has not moved from there.
             None if pair.committed.is_empty() => Self::new(pair),
             None => Self { presence: SourcePresence::Unknown, ..Self::new(pair) },
+        }
+    }
+
+    /// Takes the presence from the persisted `conflict`. A reset to the `current` offsets ends a definite conflict, but
+    /// it may have been partial, or a client's retry, so a decision replaces the conflict while the group is ahead.
+    fn adopt_conflict(&mut self, conflict: Option<OffsetConflict>, current: &PartitionOffsets) {
+        let is_definite = matches!(conflict, Some(OffsetConflict::Returned | OffsetConflict::BothSides));
+        if is_definite && self.target_change(current) == TargetOffsetChange::Rewound {
+            self.presence = SourcePresence::LastSeen;
+        } else if let Some(presence) = conflict.and_then(SourcePresence::from_conflict) {
+            self.presence = presence;
         }
     }
 
@@ -269,7 +280,6 @@ impl TrackedOffsets {
             _ if !is_ahead_in_copy => SourcePresence::None,
             _ if is_only_at_source && !self.had_source_members => SourcePresence::Rejoined,
             _ if is_only_at_source => SourcePresence::LastSeen,
-            _ if change == TargetOffsetChange::Rewound => SourcePresence::None,
             SourcePresence::Rejoined | SourcePresence::LastSeen => SourcePresence::LastSeen,
             _ if evidence.has_target_members || change != TargetOffsetChange::Unchanged => {
                 SourcePresence::None

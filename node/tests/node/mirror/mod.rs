@@ -12,6 +12,7 @@ mod open_targets;
 mod producer_blocks;
 mod promotion;
 mod rehearsals;
+mod resets;
 mod second_attempts;
 mod stale_offsets;
 mod stopped_partitions;

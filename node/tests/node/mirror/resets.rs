@@ -1,0 +1,66 @@
+//! A reset ends a decision about a group's offsets only once it has corrected every partition.
+
+use super::harness::{Operator, start_broker, with_pair};
+
+fn reset(cluster: &Operator, partitions: &str, offset: i64) {
+    cluster
+        .run_ok(&format!("group reset-offsets billing --topic {partitions} --to-offset {offset} --execute"));
+}
+
+/// Lets `billing` read to offset 8 of two partitions in a trial, while it is at offset 2 at the source.
+fn run_trial(old: &Operator, new: &Operator) {
+    old.run_ok("topic create orders --partitions 2");
+    for partition in 0..2 {
+        old.produce(&format!("orders --partition {partition}"), 0..10);
+    }
+    reset(old, "orders", 2);
+    new.mirror(old);
+    reset(new, "orders", 8);
+    new.run_ok("mirror verify old");
+}
+
+fn return_to_source(old: &Operator, new: &Operator) {
+    reset(old, "orders", 4);
+    new.assert_output("mirror verify old", 1, "may skip records");
+}
+
+#[test]
+fn a_returned_group_needs_a_decision_while_any_partition_is_ahead() {
+    with_pair(start_broker, |old, new| {
+        run_trial(old, new);
+        return_to_source(old, new);
+        for (partition, offset) in [("orders:0", 4), ("orders:1", 7)] {
+            reset(new, partition, offset);
+            new.assert_output("mirror promote old", 1, "has read further here");
+        }
+        reset(new, "orders:1", 4);
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn restored_offsets_need_a_decision_until_they_are_back_at_the_sources() {
+    with_pair(start_broker, |old, new| {
+        run_trial(old, new);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        reset(new, "orders", 7);
+        new.assert_output("mirror promote old", 1, "got its offsets from the deleted copy back");
+        reset(new, "orders", 2);
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn a_group_may_repeat_records_until_every_partition_has_its_earlier_offset() {
+    with_pair(start_broker, |old, new| {
+        run_trial(old, new);
+        return_to_source(old, new);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        reset(new, "orders:0", 8);
+        new.assert_output("mirror promote old", 1, "may repeat records");
+        reset(new, "orders:1", 8);
+        new.run_ok("mirror promote old");
+    });
+}
