@@ -27,6 +27,9 @@ pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for
 /// The start of the note in which `forget --group` names the copies in which the group keeps a trial's offsets.
 pub const STILL_IN_EFFECT_PREFIX: &str = "The offsets from a deleted copy stay in effect in ";
 
+/// The maximum number of partitions for which a message spells out the reset.
+const RESET_COMMANDS_MAX: usize = 4;
+
 const RETURNED_REASON: &str = "it may have committed at the source since";
 const RESET_REMEDY: &str =
     "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
@@ -289,11 +292,14 @@ fn lookup_advice(group: &str, topic: &str) -> String {
 pub(crate) fn reset_advice(group: &str, topic: &str, source: &PartitionOffsets) -> String {
     let group = shell_quote(group);
     let reset = format!("highwater group reset-offsets {group} --topic {topic}");
-    match source.iter().next() {
-        Some((index, (offset, _))) => {
-            format!("reset each partition, as in `{reset}:{index} --to-offset {offset} --execute`.")
-        }
-        None => format!("`{reset} --to-earliest --execute` lets it read all records."),
+    let commands = source.iter().take(RESET_COMMANDS_MAX);
+    let commands =
+        commands.map(|(index, (offset, _))| format!("{reset}:{index} --to-offset {offset} --execute"));
+    let commands = Vec::from_iter(commands).join(" && ");
+    match source.len() {
+        0 => format!("`{reset} --to-earliest --execute` lets it read all records."),
+        1..=RESET_COMMANDS_MAX => format!("run `{commands}`."),
+        count => format!("reset all {count} partitions, beginning with `{commands}`."),
     }
 }
 

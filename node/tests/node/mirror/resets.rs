@@ -59,7 +59,8 @@ fn a_group_may_repeat_records_until_every_partition_has_its_earlier_offset() {
         new.run_ok("mirror delete old --delete-topics --execute");
         new.mirror(old);
         reset(new, "orders:0", 8);
-        new.assert_output("mirror promote old", 1, "may repeat records");
+        let refusal = new.assert_output("mirror promote old", 1, "may repeat records");
+        assert!(refusal.contains("--topic orders:1 --to-offset 8"), "{refusal}");
         reset(new, "orders:1", 8);
         new.run_ok("mirror promote old");
     });
