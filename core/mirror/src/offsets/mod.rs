@@ -15,6 +15,7 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
@@ -261,6 +262,14 @@ impl<'a> TargetOffsets<'a> {
                 || is_idle_at_source(self.image, pair))
     }
 
+    /// Whether a lagging group has got a rewound position back from a deleted copy, and has not run at the source since.
+    fn is_restored_behind_source(&self, pair: &GroupTopicOffsets<'_>) -> bool {
+        !pair.is_writable()
+            && !pair.group.has_members
+            && is_restored(self.image, &pair.group.id, pair.topic_id)
+            && is_idle_at_source(self.image, pair)
+    }
+
     /// Whether a group has its own position in a promoted topic, ahead of the source's or behind it, and neither its
     /// members nor the history show a return to the source in that topic. Callers also check conflicts and the tracker.
     fn has_moved_permanently(&self, pair: &GroupTopicOffsets<'_>) -> bool {
@@ -457,6 +466,10 @@ impl<'a> TargetOffsets<'a> {
                     partition,
                     " The topic has moved, so the offset here stays.",
                 )
+            } else if self.is_restored_behind_source(pair) {
+                let text =
+                    format!(" That is its position in the deleted copy, so it repeats records. {remedy}");
+                pair.finding(FindingVerdict::Note, partition, &text).needing(Decision::Offsets)
             } else {
                 pair.finding(
                     verdict,

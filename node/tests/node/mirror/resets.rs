@@ -1,6 +1,7 @@
 //! A reset ends a decision about a group's offsets only once it has corrected every partition.
 
 use super::harness::{Operator, start_broker, with_pair};
+use super::waves::{commit, committed, create_orders};
 
 fn reset(cluster: &Operator, partitions: &str, offset: i64) {
     cluster
@@ -63,5 +64,21 @@ fn a_group_may_repeat_records_until_every_partition_has_its_earlier_offset() {
         assert!(refusal.contains("--topic orders:1 --to-offset 8"), "{refusal}");
         reset(new, "orders:1", 8);
         new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn a_rewind_survives_a_rollback_with_a_decision() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 6);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        commit(new, 2);
+        new.run_ok("mirror verify old");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "its position in the deleted copy");
+        new.run_ok("mirror promote old --accept offsets");
+        assert_eq!(committed(new), 2);
     });
 }
