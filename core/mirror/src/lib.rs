@@ -36,6 +36,7 @@ pub mod error;
 pub mod finding;
 pub mod idle_groups;
 pub mod message;
+pub mod moved_consumers;
 pub mod offsets;
 pub mod ownership;
 pub mod plan;

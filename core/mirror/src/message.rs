@@ -201,6 +201,8 @@ pub enum DryRunRequest {
     Failover(MirrorScope),
     /// See [`MirrorControlRequest::DefineStandby`].
     DefineStandby(String, Box<Mirror>, Box<MirrorOptions>),
+    /// Lists those of the groups that have moved here and have source offsets in a topic that the definition would add.
+    MovedConsumers(String, Box<Mirror>, Box<MirrorOptions>, Vec<String>),
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source

@@ -11,6 +11,7 @@ use highwater_mirror::finding::{
     FindingVerdict, MirrorFinding, PREVIEW_NAME, empty_mirror_reason, format_findings, merge_findings,
 };
 use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, decode_client_settings};
+use highwater_mirror::moved_consumers;
 use highwater_mirror::plan;
 use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
@@ -186,6 +187,28 @@ impl MirrorService {
         }
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(notes)
+    }
+
+    /// Describes those of the groups `running_here` that may read a topic which the definition would add.
+    pub(crate) async fn moved_consumers(
+        &self,
+        name: &str,
+        mut mirror: Mirror,
+        options: &MirrorOptions,
+        running_here: &[String],
+    ) -> Result<Vec<String>, MirrorRejection> {
+        let image = self.host.image();
+        if let Some(existing) = image.mirrors().get(name) {
+            inherit_credentials(existing, &mut mirror);
+        }
+        plan::check_definition(&image, name, &mirror)?;
+        let selection = MirrorSelection::compile(&mirror, options)?;
+        let source = self
+            .create_source_client(&mirror)
+            .map_err(|error| MirrorRejection::invalid(error.to_string()))?;
+        let read = source.groups(&selection, &[], false).await;
+        let read = read.map_err(|error| MirrorRejection::invalid(error.to_string()))?;
+        Ok(moved_consumers::describe(&image, name, &selection, &read.groups, running_here))
     }
 
     /// Reads the source cluster's catalog (its topics, settings, ACLs and quotas) for a new or changed mirror.

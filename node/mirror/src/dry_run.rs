@@ -22,6 +22,9 @@ impl MirrorService {
             DryRunRequest::DefineStandby(name, mirror, options) => {
                 self.preview_definition(&name, *mirror, &options, Purpose::Standby).await?
             }
+            DryRunRequest::MovedConsumers(name, mirror, options, groups) => {
+                self.moved_consumers(&name, *mirror, &options, &groups).await?
+            }
             DryRunRequest::Pause(scope) => {
                 [vec![headline(&image, &scope, "pause")?], plan::pause(&image, &scope)?.1].concat()
             }

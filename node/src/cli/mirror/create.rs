@@ -70,6 +70,10 @@ pub(in crate::cli) struct CreateArgs {
     /// Wait until the source's current records have been copied
     #[arg(long)]
     wait: bool,
+    /// Add topics even if a group that runs on this cluster has offsets in them at the source. Use this only if its
+    /// consumers do not subscribe to those topics yet
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -181,9 +185,18 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         }
         mirror.client = encode_client_settings(&settings);
         let selection = MirrorSelection::compile(&mirror, &options).map_err(CliError::new)?;
-        waiting_consumers::check_none_wait(&client, &selection, previous.as_ref()).await?;
+        let running = waiting_consumers::check_none_wait(&client, &selection, previous.as_ref()).await?;
 
         let (name, mirror) = (args.name.clone(), Box::new(mirror));
+        if !running.is_empty() && !args.force {
+            let query = DryRunRequest::MovedConsumers(
+                name.clone(),
+                mirror.clone(),
+                Box::new(options.clone()),
+                running,
+            );
+            waiting_consumers::check_none_may_wait(&client, query).await?;
+        }
         let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
         let preview_request =
             MirrorControlRequest::DryRun(define(name.clone(), mirror.clone(), Box::new(options.clone())));

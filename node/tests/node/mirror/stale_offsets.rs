@@ -306,6 +306,21 @@ fn a_moved_consumer_does_not_start_in_a_later_stage_before_its_offset() {
 }
 
 #[test]
+fn a_stage_needs_force_while_a_group_with_offsets_in_its_topic_runs_here() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders");
+        // librdkafka leaves `refunds` out of its subscription until that topic exists.
+        new.subscribe("billing", &["orders"]);
+        new.run_ok("mirror promote old");
+        new.assert_output("mirror create old --topics refunds", 1, "billing: refunds\n");
+        assert!(!new.run_ok("topic list").contains("refunds"));
+        new.run_ok("mirror create old --topics refunds --force");
+        new.run_ok("mirror create old --wait");
+    });
+}
+
+#[test]
 fn the_subscription_of_an_excluded_group_does_not_block_a_stage() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
