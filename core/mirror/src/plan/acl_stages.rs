@@ -43,6 +43,24 @@ fn unchecked_grants_finding(grants: &[String]) -> MirrorFinding {
     MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
 }
 
+/// Reports an excluded `acl` that stays for a promoted topic. A grant that also opens a copy needs a decision, because the
+/// operator has asked for the opposite.
+fn retained_exclusion_finding(acl: &Acl, topics: &TargetTopics) -> MirrorFinding {
+    let sentence = format!(
+        "This excluded ACL stays while the clients of a promoted topic may need it: {acl}. \
+         If none of them does, `highwater acl remove` ends it."
+    );
+    let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+    let can_open_copies = acl.permission == Permission::Allow
+        && (acl.resource_type == ResourceType::Topic || is_administrative(acl));
+    let opened = topics.affected_by(acl, TopicOrigin::Copied);
+    if can_open_copies && !opened.is_empty() {
+        finding.with_topics(opened).needing(Decision::Acls)
+    } else {
+        finding
+    }
+}
+
 impl SyncDraft<'_> {
     /// Returns `source_acls` without the new grants that the target controls or that another stage excludes.
     pub(super) fn withhold_grants(
@@ -379,7 +397,7 @@ impl SyncDraft<'_> {
             }
             let is_excluded = exclusion.as_ref().is_some_and(|pattern| matches_acl(pattern, acl));
             let should_stay = if is_excluded {
-                topics.is_used_after_migration(acl)
+                topics.is_used_after_migration(acl) && !self.has_started_over(topics)
             } else {
                 topics.owner(acl) != AclOwner::Source
             };
@@ -396,11 +414,7 @@ impl SyncDraft<'_> {
                 return true;
             }
             let finding = if is_excluded && !is_revoked {
-                let sentence = format!(
-                    "This excluded ACL stays while the clients of a promoted topic may need it: {acl}. \
-                     If none of them does, `highwater acl remove` ends it."
-                );
-                MirrorFinding::new(FindingVerdict::Note, sentence)
+                retained_exclusion_finding(acl, topics)
             } else if !is_excluded && is_administrative(acl) && !topics.is_copying() {
                 self.revoked_administrator_finding(acl)
             } else {

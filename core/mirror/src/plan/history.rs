@@ -374,7 +374,7 @@ pub(super) fn inherited_rules(
     }
     let selection = MirrorSelection::compile(mirror, &mirrors.options(name));
     let own_keys = SortedSet::from_iter(mirrors.rules_of(name).filter_map(value_key));
-    let is_only_stage = !mirrors.is_add_only(name) && mirrors.siblings(name).next().is_none();
+    let is_only_mirror = mirrors.siblings(name).next().is_none();
     rules.retain(|rule| match rule {
         // A missing denial is evaluated like a new one, because the mirror may copy grants that it restricts.
         CopiedRule::Acl(acl)
@@ -382,9 +382,9 @@ pub(super) fn inherited_rules(
         {
             false
         }
-        // An exclusion must neither remove another stage's ACL, nor erase that an operator has deleted one.
+        // An exclusion must neither remove an ACL that another mirror follows, nor erase that an operator has deleted one.
         CopiedRule::Acl(acl) if catalog.excluded_acls.contains(acl) => {
-            is_only_stage && image.security().acls.contains(acl)
+            is_only_mirror && image.security().acls.contains(acl)
         }
         // The catalog lacks the settings of other groups, although the source may still have them.
         CopiedRule::Value(ValueOwner::Group(id), ..)

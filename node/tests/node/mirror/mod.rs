@@ -1,6 +1,7 @@
 //! `highwater mirror` between two real clusters.
 
 mod access;
+mod access_leftovers;
 mod clones;
 mod decisions;
 mod deletion;

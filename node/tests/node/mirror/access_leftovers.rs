@@ -1,0 +1,37 @@
+//! Access that an earlier stage or attempt has copied must not outlast the operator's later orders unnoticed.
+
+use super::harness::{Operator, start_with_acls, with_pair};
+use super::leftovers::{complete_stage, start_stage};
+
+/// Creates two topics, and lets Eve read all topics and administer the cluster.
+fn create_topics(source: &Operator) {
+    source.run_ok("topic create orders refunds");
+    source.run_ok("acl allow --user ANONYMOUS --operation all --topic * --cluster");
+    source.run_ok("acl allow --user eve --operation read --topic *");
+    source.run_ok("acl allow --user eve --operation alter --cluster");
+}
+
+#[test]
+fn an_exclusion_removes_a_trials_grants_when_the_second_attempt_runs_in_stages() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        complete_stage(old, new, "orders,refunds");
+        new.run_ok("topic delete orders refunds");
+        start_stage(old, new, "orders --exclude-acls eve");
+        assert!(!new.run_ok("acl list").contains("eve"));
+    });
+}
+
+#[test]
+fn an_excluded_grant_of_an_earlier_stage_needs_a_decision_if_it_opens_a_copy() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        complete_stage(old, new, "orders");
+        start_stage(old, new, "refunds --exclude-acls eve");
+        let refusal = new.assert_output("mirror promote old", 1, "alter on the cluster for User:eve");
+        assert!(refusal.contains("may need it: allow read"), "{refusal}");
+        new.run_ok("acl remove --user eve --operation read --topic *");
+        new.run_ok("acl remove --user eve --operation alter --cluster");
+        new.run_ok("mirror promote old");
+    });
+}
