@@ -3,6 +3,7 @@
 //! An ACL that only one cluster has needs a decision if it changes what a client of a copy may do. The comparison
 //! ignores the source's fences, and assumes that both clusters treat a resource without ACLs alike.
 
+use super::acl_narrowing::controls_administration;
 use super::acl_overlap::{enclosing, intersect, is_contained, split_by_operation};
 use super::acl_stages::compile_exclusion;
 use super::acls::{is_fence, narrow_to_topic};
@@ -120,7 +121,14 @@ impl<'a> AccessComparison<'a> {
             return Vec::new();
         }
         if acl.resource_type != ResourceType::Topic {
-            return if self.differs(acl) { self.copies_of_user(&acl.principal) } else { Vec::new() };
+            if !self.differs(acl) {
+                return Vec::new();
+            }
+            // An administrator needs no grant on a topic, because it can give itself one.
+            if controls_administration(acl) {
+                return self.topics.names(TopicOrigin::Copied).collect();
+            }
+            return self.copies_of_user(&acl.principal);
         }
         let mut covered = self.topics.covered_by(acl, TopicOrigin::Copied);
         covered.retain(|topic| self.differs(&narrow_to_topic(acl, topic)));

@@ -20,8 +20,12 @@ const APPLICATION_OPERATIONS: [Operation; 4] =
 
 /// Whether `acl` is a grant with which its user can change the access to any topic.
 pub(super) fn is_administrative(acl: &Acl) -> bool {
-    acl.permission == Permission::Allow
-        && acl.resource_type == ResourceType::Cluster
+    acl.permission == Permission::Allow && controls_administration(acl)
+}
+
+/// Whether `acl` allows or denies an operation with which a user can change the access to any topic.
+pub(super) fn controls_administration(acl: &Acl) -> bool {
+    acl.resource_type == ResourceType::Cluster
         && matches!(acl.operation, Operation::Alter | Operation::AlterConfigs | Operation::All)
 }
 

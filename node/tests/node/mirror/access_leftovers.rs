@@ -35,3 +35,16 @@ fn an_excluded_grant_of_an_earlier_stage_needs_a_decision_if_it_opens_a_copy() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn a_standby_differs_if_it_lacks_the_denial_of_an_administrator_without_topics() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders --cluster");
+        old.run_ok("acl allow --user eve --operation all --cluster");
+        old.run_ok("acl deny --user eve --operation alter --cluster");
+        start_stage(old, new, "orders --standby");
+        new.run_ok("acl remove --permission deny --user eve --operation alter --cluster");
+        new.assert_output("mirror verify old", 1, "deny alter on the cluster for User:eve");
+    });
+}
