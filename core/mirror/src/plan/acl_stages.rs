@@ -225,7 +225,7 @@ impl SyncDraft<'_> {
     /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
     /// `--no-acls` or with a deleted or forgotten mirror, or in which an operator has revoked the principal's access.
     /// The same applies to a topic of the target that has ACLs of its own, or in which an operator has revoked another
-    /// source's grant.
+    /// source's grant, and in a later stage to every topic of the target.
     fn opening_grant_finding(
         &self,
         grant: &Acl,
@@ -247,11 +247,16 @@ impl SyncDraft<'_> {
         let reason = if opened.is_empty() {
             opened = topics.covered_by(grant, TopicOrigin::Unrelated);
             opened.retain(|name| {
-                let is_protected = self.has_own_acl(&narrow_to_topic(grant, name), source_acls, topics)
+                let is_protected = topics.has_topic_in_use()
+                    || self.has_own_acl(&narrow_to_topic(grant, name), source_acls, topics)
                     || topics.revoked_grants_of_other_sources().any(|it| has_given_access(it, grant, name));
                 is_protected && access.would_open(grant, name, source_acls)
             });
-            "this cluster protects with its own ACLs"
+            if topics.has_topic_in_use() {
+                "did not come from this source"
+            } else {
+                "this cluster protects with its own ACLs"
+            }
         } else if opened.iter().all(|name| self.has_moved_without_acls(name)) {
             "moved with --no-acls"
         } else {

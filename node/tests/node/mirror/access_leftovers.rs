@@ -48,3 +48,17 @@ fn a_standby_differs_if_it_lacks_the_denial_of_an_administrator_without_topics()
         new.assert_output("mirror verify old", 1, "deny alter on the cluster for User:eve");
     });
 }
+
+#[test]
+fn a_later_stage_does_not_open_a_topic_of_the_target() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        new.run_ok("topic create secret");
+        old.run_ok("acl allow --user bob --operation read --topic *");
+        start_stage(old, new, "refunds");
+        assert!(!new.run_ok("acl list").contains("bob"));
+        new.assert_output("mirror promote old", 1, "it would also open secret");
+    });
+}
