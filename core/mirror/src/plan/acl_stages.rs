@@ -531,11 +531,18 @@ impl SyncDraft<'_> {
         self.copied_rules.contains(&CopiedRule::ReleasedAcl(acl.clone())) && self.needs_decision(acl, topics)
     }
 
-    /// Without an authorizer, an ACL has no effect and cannot be removed.
+    /// Whether `acl` is an effective grant that affects a copy.
     pub(super) fn needs_decision(&self, acl: &Acl, topics: &TargetTopics) -> bool {
-        acl.permission == Permission::Allow
-            && self.image().security().acls.contains(acl)
-            && !topics.exposed_by(self.image(), acl).is_empty()
+        acl.permission == Permission::Allow && self.affects_copies(acl, topics)
+    }
+
+    fn affects_copies(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+        self.is_in_effect(acl) && !topics.exposed_by(self.image(), acl).is_empty()
+    }
+
+    /// Without an authorizer, an ACL has no effect and cannot be removed.
+    fn is_in_effect(&self, acl: &Acl) -> bool {
+        self.image().security().acls.contains(acl)
             && Authorizer::from_config(self.context.static_config).is_some()
     }
 
@@ -548,7 +555,8 @@ impl SyncDraft<'_> {
             && Authorizer::from_config(self.context.static_config).is_some()
     }
 
-    /// Reports the source's grants that do not follow it: released ones, and copied ones with `--no-acls`.
+    /// Reports the source's grants that do not follow it: released ones, and copied ones with `--no-acls`. That flag also
+    /// leaves the denials of an earlier mirror unchecked.
     pub(super) fn report_leftover_grants(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
         let mirrors = self.image().mirrors();
         let is_unchecked = !mirrors
@@ -580,7 +588,10 @@ impl SyncDraft<'_> {
             };
             let is_revoked_in_earlier_stage =
                 catalog.acls.is_some() && self.opens_promoted_topic(acl, topics);
-            if self.needs_decision(acl, topics) || is_revoked_in_earlier_stage {
+            let is_unchecked_leftover = catalog.acls.is_none()
+                && self.inherited_rules.contains(rule)
+                && self.affects_copies(acl, topics);
+            if self.needs_decision(acl, topics) || is_revoked_in_earlier_stage || is_unchecked_leftover {
                 let origin = match rule {
                     CopiedRule::ReleasedAcl(_) => "Both clusters had",
                     _ if self.inherited_rules.contains(rule) => "An earlier mirror copied",
@@ -607,8 +618,7 @@ impl SyncDraft<'_> {
         acl.permission == Permission::Allow
             && topics.is_copying()
             && topics.covers_only_missing_topics(self.image(), acl)
-            && self.image().security().acls.contains(acl)
-            && Authorizer::from_config(self.context.static_config).is_some()
+            && self.is_in_effect(acl)
     }
 
     /// Returns a finding if the source has revoked `acl`, and another of its mirrors has copied and still keeps it.

@@ -54,7 +54,12 @@ impl SyncDraft<'_> {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
                 ValueOwner::Group(_) => catalog.group_settings.is_some(),
             };
-            if !is_read || self.options.excluded_settings.contains(&key.1) || self.is_full() {
+            if self.options.excluded_settings.contains(&key.1) || self.is_full() {
+                continue;
+            }
+            if !is_read {
+                self.findings
+                    .extend(copied.get(key).and_then(|it| self.unchecked_quota_finding(key, it, topics)));
                 continue;
             }
             let target_value = self.current_value(key);
@@ -90,6 +95,28 @@ impl SyncDraft<'_> {
                 self.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, name, text));
             }
         }
+    }
+
+    /// Requires a decision about a quota that a trial has copied, and that a mirror with `--no-acls` cannot check.
+    fn unchecked_quota_finding(
+        &self,
+        key: &ValueKey,
+        copied: &CopiedValue,
+        topics: &TargetTopics,
+    ) -> Option<MirrorFinding> {
+        let is_unchecked = matches!(key.0, ValueOwner::Clients(_)) && !self.mirror.should_copy_rules;
+        let is_left_by_trial = self.inherited_rules.contains(&copied.rule) && !topics.has_topic_in_use();
+        let is_in_effect = self.current_value(key).as_ref() == Some(&copied.value);
+        (is_unchecked && is_left_by_trial && is_in_effect).then(|| {
+            let sentence = format!(
+                "{} is {} here. An earlier mirror copied it, and only a mirror with --acls sees whether the source has \
+                 changed it. To remove it, run `{}` here.",
+                describe_key(key),
+                copied.value,
+                alter_command(key, None)
+            );
+            MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+        })
     }
 
     /// Returns the quotas, and the settings of selected groups, that still have the value of another source.

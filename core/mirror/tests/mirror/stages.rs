@@ -294,6 +294,19 @@ fn a_quota_of_a_rehearsal_with_another_source_needs_a_decision() {
 }
 
 #[test]
+fn a_trials_quota_needs_a_decision_in_an_attempt_without_acls() {
+    let mut fixture = first_stage(&[]);
+    follow_quota(&mut fixture, CLUSTER, Some(10.0));
+    replace_mirror(&mut fixture, &Mirror { should_copy_rules: false, ..mirror() });
+    let catalog = SourceCatalog { acls: None, quotas: None, ..fixture.source.catalog() };
+    let findings = fixture.follow(&catalog).join("\n");
+    assert!(
+        findings.contains("--delete-config producer_byte_rate` here. Otherwise `promote` needs"),
+        "{findings}"
+    );
+}
+
+#[test]
 fn a_copied_quota_follows_the_source_after_forget() {
     let mut fixture = first_stage(&[]);
     follow_quota(&mut fixture, CLUSTER, Some(10.0));

@@ -62,3 +62,16 @@ fn a_later_stage_does_not_open_a_topic_of_the_target() {
         new.assert_output("mirror promote old", 1, "it would also open secret");
     });
 }
+
+#[test]
+fn a_trials_denial_needs_a_decision_in_an_attempt_without_acls() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+        old.run_ok("acl deny --user ann --operation read --topic orders");
+        new.mirror(old);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        start_stage(old, new, "orders --no-acls");
+        new.assert_output("mirror promote old", 1, "whether the source has removed it: deny read");
+    });
+}

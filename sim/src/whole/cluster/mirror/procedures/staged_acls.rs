@@ -8,7 +8,7 @@ use super::acls::{add_copied, try_withheld};
 use super::rollback::expect_restored;
 use super::session::OperatorSession;
 use highwater_core::security::Operation::{Describe, Read, Write};
-use highwater_core::security::{Acl, Permission, Resource};
+use highwater_core::security::{Acl, Resource};
 use highwater_mirror::finding::FindingVerdict::{Excluded, Note};
 use highwater_mirror::message::MirrorControlRequest;
 
@@ -91,12 +91,12 @@ async fn refuse_to_forget(session: &mut OperatorSession) -> Checked {
     Ok(())
 }
 
-/// A mirror with `--no-acls` cannot detect revocations, so each copied grant needs a decision.
+/// A mirror with `--no-acls` cannot detect revocations, so each copied grant needs a decision, as do an earlier mirror's denials.
 async fn stop_copying_acls(session: &mut OperatorSession) -> Checked {
     const REASON: &str = "only a mirror with --acls sees whether the source has removed it";
     session.mirror.should_copy_rules = false;
-    for grant in session.acls.iter().filter(|acl| acl.permission == Permission::Allow) {
-        session.findings.expect(Note, format!("{REASON}: {grant}. ... {DECISION}"));
+    for acl in &session.acls {
+        session.findings.expect(Note, format!("{REASON}: {acl}. ... {DECISION}"));
     }
     define_excluding(session, "").await?;
     session.mirror.should_copy_rules = true;
