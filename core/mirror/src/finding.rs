@@ -66,8 +66,7 @@ pub(crate) const SCHEMAS_MISSING: &str =
 pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, and is not copied.";
 
 /// The text of the finding by which the commands recognize a mirror with `--standby`.
-pub(crate) const STANDBY_NOTE: &str =
-    "This mirror has --standby: it withholds no ACL change unless a failed-over topic is in use.";
+pub(crate) const STANDBY_NOTE: &str = "This mirror has --standby: it withholds no ACL change unless it is paused or a failed-over topic is in use.";
 
 /// The text of the finding for the writable topics that make a standby follow the ACL rules of a migration.
 pub(crate) const STANDBY_SUSPENDED: &str = "while it is writable here, even if it is excluded, this standby may withhold \
