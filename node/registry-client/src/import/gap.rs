@@ -48,12 +48,15 @@ impl Gaps {
         target: &Registry,
     ) -> Result<(), RegistryError> {
         for (context, highest) in contents.highest_ids() {
-            if self.0.get(&context).is_some_and(|floor| floor - GAP >= highest) {
-                continue;
+            // The source may have a gap of its own, or make one later for a migration into it.
+            let assigned = source.max_id(&context, highest).await.unwrap_or(0).max(highest);
+            // A gap far above the target's must not widen this one, or two registries that mirror each other would
+            // overtake each other with every copy.
+            let is_apart =
+                |floor: &i32| floor - GAP >= highest && floor.abs_diff(assigned) >= GAP.unsigned_abs();
+            if !self.0.get(&context).is_some_and(is_apart) {
+                self.widen(target, &context, assigned).await?;
             }
-            // The source may have a gap of its own, from an earlier migration.
-            let highest = source.max_id(&context, highest).await.unwrap_or(0).max(highest);
-            self.widen(target, &context, highest).await?;
         }
         Ok(())
     }

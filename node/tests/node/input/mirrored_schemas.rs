@@ -609,3 +609,17 @@ fn another_registry_is_copied_only_after_the_first_is_forgotten() {
     assert!(target.run(&create("old")).ok().contains("is the schema registry of the cluster"));
     until("the other registry is copied", || !ids(&target, "experiment-value").is_empty());
 }
+
+#[test]
+fn a_standby_keeps_its_ids_apart_when_its_source_migrates_from_a_third_cluster() {
+    let [old, main, standby] = [broker(), broker(), broker()];
+    register(&old, "orders-value", "\"int\"");
+    mirror(&main, &standby, "1h");
+    standby.run("mirror verify old").ok();
+    mirror(&old, &main, "1h");
+    main.run("mirror verify old").ok();
+    standby.run("mirror verify old").ok();
+    register(&main, "new-value", "\"long\"");
+    register(&standby, "new-value", "\"double\"");
+    assert_ne!(ids(&main, "new-value"), ids(&standby, "new-value"));
+}
