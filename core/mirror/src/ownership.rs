@@ -166,15 +166,20 @@ impl TargetTopics {
             topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion();
             topics.traces.has_only_unused_failovers = has_discounted && !topics.has_migrated;
         }
+        topics.with_purpose_of(image, mirror, &catalog.cluster_id)
+    }
+
+    /// Returns the classification as it applies to `mirror`, which may have `--standby`.
+    pub fn with_purpose_of(mut self, image: &MetadataImage, mirror: &str, cluster_id: &str) -> Self {
         let mirrors = image.mirrors();
         let is_copying = |name: &str| {
             mirrors.is_standby(name) && mirrors.topics_of(name).any(|(_, copy)| !copy.phase.is_writable())
         };
-        topics.traces.is_declared_standby = mirrors.is_standby(mirror)
-            && !topics.has_live_topic(image, &catalog.cluster_id)
-            && (topics.names(TopicOrigin::Planned).next().is_some()
+        self.traces.is_declared_standby = mirrors.is_standby(mirror)
+            && !self.has_live_topic(image, cluster_id)
+            && (self.names(TopicOrigin::Planned).next().is_some()
                 || mirrors.siblings(mirror).chain([mirror]).any(is_copying));
-        topics
+        self
     }
 
     /// Whether applications may be using a topic that was promoted or has failed over.
@@ -236,7 +241,7 @@ impl TargetTopics {
     }
 
     /// Whether the mirror makes no exception for clients that move to the target.
-    pub(crate) const fn is_declared_standby(&self) -> bool {
+    pub const fn is_declared_standby(&self) -> bool {
         self.traces.is_declared_standby
     }
 

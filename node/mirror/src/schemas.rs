@@ -366,8 +366,8 @@ async fn run_round(
     }
     let image = mirrors.host.image();
     let cluster_id = &run.mirror.cluster_id;
-    let report =
-        copier.copy(TargetTopics::new(&image, cluster_id), CopiedLevels::new(&image, cluster_id)).await?;
+    let topics = TargetTopics::new(&image, cluster_id).with_purpose_of(&image, &run.name, cluster_id);
+    let report = copier.copy(topics, CopiedLevels::new(&image, cluster_id)).await?;
     let record_levels =
         |image: &MetadataImage| CopiedLevels::record(image, cluster_id, &report.copied_levels);
     if !record_levels(&mirrors.host.image()).is_empty() {

@@ -109,8 +109,12 @@ impl Import {
     }
 
     /// Returns the `kept` levels that differ in effect from the source's, and the leftovers of a complete rollback.
-    pub(super) fn level_differences(&self, kept: &LocalLevels) -> Vec<LevelDifference> {
-        let mut differences = self.leftover_levels();
+    pub(super) fn level_differences(
+        &self,
+        kept: &LocalLevels,
+        has_own_subjects: bool,
+    ) -> Vec<LevelDifference> {
+        let mut differences = self.leftover_levels(has_own_subjects);
         differences.extend(kept.iter().filter_map(|(scope, local)| {
             let source_level = effective_level(&self.desired, scope)?;
             let local_level = level(local).reported().or_else(|| effective_level(&self.present, scope))?;
@@ -124,10 +128,13 @@ impl Import {
         differences
     }
 
-    /// Returns the global level and those of shared subjects, where they differ after a complete rollback.
-    fn leftover_levels(&self) -> Vec<LevelDifference> {
+    /// Returns the global level and those of shared subjects, where they differ after a complete rollback. The
+    /// target's own subjects keep the global level from following, but they may be a trial's too.
+    fn leftover_levels(&self, has_own_subjects: bool) -> Vec<LevelDifference> {
         let Self { desired, present, topics, .. } = self;
-        let global = topics.is_rolled_back().then_some("");
+        let may_be_from_trial =
+            topics.is_rolled_back() || (has_own_subjects && topics.may_have_leftover_subjects());
+        let global = may_be_from_trial.then_some("");
         let shared =
             present.subjects.keys().filter(|name| topics.is_subject_left_by_rollback(subject::split(name).1));
         let differences = global.into_iter().chain(shared.map(String::as_str)).filter_map(|scope| {

@@ -94,7 +94,9 @@ impl Copier {
             permitted = self.import.prepare(desired).await?;
         }
         let is_registry_following = self.import.topics.is_registry_following();
-        let has_own_subjects = is_registry_following && self.has_own_subjects().await?;
+        let has_own_subjects = is_registry_following
+            && !self.import.topics.is_declared_standby()
+            && self.has_own_subjects().await?;
         let keeps_global_level = has_own_subjects || !is_registry_following;
         if keeps_global_level {
             self.import.pin_global_level(&mut permitted);
@@ -147,7 +149,7 @@ impl Copier {
         Ok(SchemaReport {
             conflicts: blocking.map(conflict).collect(),
             newer_versions,
-            level_differences: self.import.level_differences(&kept_levels),
+            level_differences: self.import.level_differences(&kept_levels, has_own_subjects),
             copied_levels: self.import.copied_levels(&permitted, &kept_levels, &failed),
             leftover_deletions: self.leftover_deletions(),
             deleted_subjects,

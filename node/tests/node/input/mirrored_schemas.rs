@@ -623,3 +623,32 @@ fn a_standby_keeps_its_ids_apart_when_its_source_migrates_from_a_third_cluster()
     register(&standby, "new-value", "\"double\"");
     assert_ne!(ids(&main, "new-value"), ids(&standby, "new-value"));
 }
+
+#[test]
+fn a_standby_follows_the_registry_despite_a_topic_and_a_subject_of_its_own() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders --partitions 1").ok();
+    register(&source, "shared", "\"int\"");
+    mirror(&source, &target, "1h");
+    target.run("mirror create old --standby --wait").ok();
+    target.run("topic create drill --partitions 1").ok();
+    register(&target, "drill-value", "\"int\"");
+    source.run("schema level --set FULL").ok();
+    source.run("schema delete shared").ok();
+    target.run("mirror verify old").ok();
+    assert!(query(&target, "schema level").contains("FULL"));
+    assert!(!query(&target, "schema list").contains("shared"));
+}
+
+#[test]
+fn a_trials_subject_does_not_hide_its_global_level() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders --partitions 1").ok();
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old").ok();
+    target.run("schema level --set NONE").ok();
+    register(&target, "drill-value", "\"int\"");
+    target.run("topic delete orders").ok();
+    target.run("mirror create old --wait").ok();
+    target.run("mirror promote old").assert_exit(1, &["schema level --set BACKWARD"]);
+}
