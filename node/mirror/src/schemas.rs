@@ -164,8 +164,8 @@ impl SchemaTaskHandle {
     /// that are not part of the stage.
     fn findings(&self, mirror: &str, is_left_out: impl Fn(&str) -> bool) -> Vec<MirrorFinding> {
         let remedy = format!(
-            "If the version's number is taken here, delete that version permanently with `highwater schema delete`, unless \
-             records use it. An id stays taken. `highwater mirror create {mirror} --schemas none` leaves the registry \
+            "If the version's number is taken here, delete that version permanently with `highwater schema delete`. Its \
+             records still decode if a deleted subject __highwater_mirror_id_ID has its id. An id stays taken. `highwater mirror create {mirror} --schemas none` leaves the registry \
              behind, so records whose schemas are not copied by then do not decode here."
         );
         let state = self.state.lock();

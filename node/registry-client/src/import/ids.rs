@@ -3,7 +3,7 @@
 use super::Contents;
 use super::pass::{Effect, guid_of, is_identical};
 use super::plan::{IMPORT, references_first};
-use crate::{Definition, Registry, RegistryError, Version, subject};
+use crate::{Definition, Deleted, Registry, RegistryError, Version, subject};
 use highwater_schema::frame::SchemaId;
 use std::collections::BTreeSet;
 
@@ -76,7 +76,24 @@ pub(super) async fn try_import_id(
     if target.find_schema(context, SchemaId::Id(version.id)).await?.is_some() {
         return Ok(());
     }
-    try_import_deleted(target, &format!("{context}{ID_SUBJECT_PREFIX}{}", version.id), version, None).await
+    try_import_deleted(target, &id_subject(name, version), version, None).await
+}
+
+/// Saves the id of a version that the target has in the subject `name`, so that it resolves after a permanent deletion.
+pub(super) async fn try_save_id(
+    target: &Registry,
+    name: &str,
+    version: &Version,
+) -> Result<(), RegistryError> {
+    let holder = id_subject(name, version);
+    if !target.versions(&holder, Deleted::Included).await?.is_empty() {
+        return Ok(());
+    }
+    try_import_deleted(target, &holder, version, None).await
+}
+
+fn id_subject(name: &str, version: &Version) -> String {
+    format!("{}{ID_SUBJECT_PREFIX}{}", subject::split(name).0, version.id)
 }
 
 /// Adds a soft-deleted version to the subject `name` unless the target rejects it, and leaves the subject in `mode`.

@@ -1,7 +1,7 @@
 //! The import that a node runs for `highwater mirror create --schemas`.
 
 use super::gap::GAP_SUBJECT;
-use super::ids::try_import_id;
+use super::ids::{try_import_id, try_save_id};
 use super::pass::{Effect, Pass, guid_of, is_identical};
 use super::plan::IMPORT;
 use super::{Contents, Import};
@@ -323,20 +323,25 @@ impl Copier {
     }
 
     /// Makes the source's ids resolve in subjects whose version numbers collide, because copied records carry them.
+    /// Also saves the ids of the target's versions, which the operator must delete permanently to end the conflict.
     async fn import_conflicting_ids(&self, failed: &BTreeMap<String, String>) -> Result<(), RegistryError> {
         for name in failed.keys() {
             let subjects = self.contents.subjects.get(name).zip(self.import.present.subjects.get(name));
             let Some((source, target)) = subjects else { continue };
             let collides =
                 |version: &Version| target.version(version.version).is_some_and(|it| it.id != version.id);
-            for version in source.versions.iter().skip_while(|version| !collides(version)) {
-                // A reference to a conflicting subject could lead to another schema in the target.
-                let is_ambiguous =
-                    version.definition.uses(name).iter().any(|(used, _)| failed.contains_key(used));
-                // After a refusal, the subject's conflict still blocks the promotion.
-                if !is_ambiguous {
-                    try_import_id(&self.import.target, name, version).await?;
-                }
+            let Some(first) = source.versions.iter().find(|version| collides(version)) else { continue };
+            // A reference to a conflicting subject could lead to another schema in the target.
+            let is_affected = |it: &&Version| {
+                it.version >= first.version
+                    && !it.definition.uses(name).iter().any(|(used, _)| failed.contains_key(used))
+            };
+            // After a refusal, the subject's conflict still blocks the promotion.
+            for version in source.versions.iter().filter(is_affected) {
+                try_import_id(&self.import.target, name, version).await?;
+            }
+            for version in target.versions.iter().filter(is_affected) {
+                try_save_id(&self.import.target, name, version).await?;
             }
         }
         Ok(())

@@ -231,9 +231,11 @@ fn a_conflicting_version_is_copied_after_the_target_deletes_its_own() {
     mirror(&source, &target, "1h");
     target.run("mirror verify old").ok();
     register(&target, "orders-value", "\"long\"");
+    let own_ids = ids(&target, "orders-value");
     register(&source, "orders-value", "\"int\"");
     target.run("mirror promote old").assert_exit(1, &["delete that version permanently"]);
     purge(&target, "orders-value");
+    assert_eq!(ids(&target, &format!("__highwater_mirror_id_{}", own_ids[0])), own_ids);
     target.run("mirror promote old").ok();
     target.run("mirror verify old").ok();
     assert_eq!(ids(&target, "orders-value"), [1]);
