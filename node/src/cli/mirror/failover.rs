@@ -23,6 +23,9 @@ use serde::Serialize;
 const STALE_WHILE_PAUSED: &str = "The mirror was paused, so its ACLs, settings and offsets date from the pause. Grants that \
     the source has revoked since are still in force here: check `highwater acl list`.";
 
+const LATE_SCHEMAS: &str = "Schemas are copied once per --interval, so the newest records may use a schema that is \
+    missing here. KNOWN MISSING does not count such records. Keep the source's registry data until they decode.";
+
 /// Flags of `highwater mirror failover`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -102,6 +105,8 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     found.notes.extend(status.notes.iter().filter(is_unreported).cloned());
     found.notes.extend(before.mirror.is_paused.then(|| STALE_WHILE_PAUSED.to_owned()));
     found.notes.extend(damaged_copies(&before));
+    let may_lack_schemas = before.mirror.schemas_url.is_some() && !before.copies().is_empty();
+    found.notes.extend(may_lack_schemas.then(|| LATE_SCHEMAS.to_owned()));
     // A promotion copies every record, so no group is ahead of its output.
     if before.topics.iter().any(|topic| !matches!(topic.phase, MirrorPhase::Promoted(_))) {
         found.notes.extend(how_to_rewind(&before));

@@ -640,6 +640,7 @@ fn a_standby_follows_the_registry_despite_a_topic_and_a_subject_of_its_own() {
     target.run("mirror verify old").ok();
     assert!(query(&target, "schema level").contains("FULL"));
     assert!(!query(&target, "schema list").contains("shared"));
+    assert!(target.run("mirror failover old").ok().contains("may use a schema that is missing here"));
 }
 
 #[test]
