@@ -11,7 +11,7 @@ use crate::settings::TargetTopic;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
-    ConfigResource, CopiedRule, MetadataImage, Record, SettingRule, SourceRecord,
+    ConfigResource, CopiedRule, MetadataImage, MirrorPhase, Record, SettingRule, SourceRecord,
 };
 use highwater_core::text::shell_quote;
 
@@ -37,14 +37,14 @@ pub fn save(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
     records
 }
 
-/// The options of a deleted mirror are unknown, so any setting of its topics may have been excluded. A replication
-/// throttle belongs to a reassignment, and ends with the topic.
+/// The options of a deleted mirror are unknown, so any setting of its topics may have been excluded. After a
+/// promotion, an operator may have changed any setting. A replication throttle belongs to a reassignment, and ends with the topic.
 fn may_be_own_setting(image: &MetadataImage, id: TopicId, name: &str) -> bool {
     let mirrors = image.mirrors();
     let is_following = mirrors.topic(id).is_some_and(|copy| {
         let has_local_retention = mirrors.get(&copy.mirror).is_some_and(|it| it.has_local_retention);
-        SettingRule::for_setting(name, has_local_retention, &mirrors.options(&copy.mirror))
-            == SettingRule::Follows
+        let rule = SettingRule::for_setting(name, has_local_retention, &mirrors.options(&copy.mirror));
+        rule == SettingRule::Follows && !matches!(copy.phase, MirrorPhase::Promoted(_))
     });
     !is_following && !name.ends_with(".throttled.replicas")
 }
@@ -68,45 +68,60 @@ pub fn forget(image: &MetadataImage, cluster_id: &str, topic: &str) -> MirrorPla
     Ok((discard(image, cluster_id, topic), vec![note]))
 }
 
-/// Adds to the `settings` of a new copy each `saved` retention limit that is longer, and that the target controls. A
-/// failover asks for no decision, and would apply the shorter limit to what may be the only copy of the records.
-pub(crate) fn restore_longer_retention(
-    target: &TargetTopic<'_>,
-    settings: &mut ConfigMap,
-    saved: &[(&str, &str)],
-) {
-    for (name, value) in saved {
-        if !target.is_following(name) && target.is_longer_retention(settings, name, value) {
-            settings.insert((*name).to_owned(), (*value).to_owned());
-        }
-    }
+/// The settings that were saved from the deleted copies of one topic.
+pub(crate) struct SavedSettings<'a> {
+    cluster_id: &'a str,
+    topic: &'a str,
+    values: Vec<(&'a str, &'a str)>,
 }
 
-/// Asks for a decision about the `saved` settings that the copy `topic` of the source `cluster_id` lacks, given its
-/// explicit `settings`.
-pub(crate) fn finding(
-    target: &TargetTopic<'_>,
-    (cluster_id, topic): (&str, &str),
-    settings: &ConfigMap,
-    saved: &[(&str, &str)],
-) -> Option<MirrorFinding> {
-    let lost =
-        Vec::from_iter(saved.iter().filter(|(name, value)| target.has_lost_setting(settings, name, value)));
-    if lost.is_empty() {
-        return None;
+impl<'a> SavedSettings<'a> {
+    pub(crate) fn new(image: &'a MetadataImage, cluster_id: &'a str, topic: &'a str) -> Self {
+        Self { cluster_id, topic, values: image.mirrors().history().saved_settings(cluster_id, topic) }
     }
-    let flags = String::from_iter(
-        lost.iter().map(|(name, value)| format!(" --config {name}={}", shell_quote(value))),
-    );
-    let prerequisite = if lost.iter().any(|(name, _)| target.is_following(name)) {
-        "repeat `mirror create` with --keep-longer or --exclude-settings, and "
-    } else {
-        ""
-    };
-    let text = format!(
-        "a deleted copy had settings that do not come from the source, and this copy lacks them. To restore them, \
-         {prerequisite}run `highwater topic alter TOPIC{flags}` here. After a trial, \
-         `highwater mirror forget {cluster_id} --settings TOPIC --execute` discards them."
-    );
-    Some(MirrorFinding::for_topic(FindingVerdict::Note, topic, text).needing(Decision::Settings))
+
+    /// Adds to the `settings` of a new copy each saved retention limit that is longer, and that the target controls. A
+    /// failover asks for no decision, and would apply the shorter limit to what may be the only copy of the records.
+    ///
+    /// Plans to drop the saved settings that the copy then has, so that they do not contradict a later change.
+    pub(crate) fn restore(&self, target: &TargetTopic<'_>, settings: &mut ConfigMap) -> Vec<Record> {
+        for (name, value) in &self.values {
+            if !target.is_following(name) && target.is_longer_retention(settings, name, value) {
+                settings.insert((*name).to_owned(), (*value).to_owned());
+            }
+        }
+        let present = self.values.iter().filter(|(name, value)| target.has_value(settings, name, value));
+        present.map(|setting| setting_record(self.cluster_id, self.topic, *setting, false)).collect()
+    }
+
+    /// Requires a decision about the saved settings that the copy lacks, given its explicit `settings`.
+    pub(crate) fn finding(&self, target: &TargetTopic<'_>, settings: &ConfigMap) -> Option<MirrorFinding> {
+        let mut lost = self.values.clone();
+        lost.retain(|(name, value)| target.has_lost_setting(settings, name, value));
+        if lost.is_empty() {
+            return None;
+        }
+        let flags = String::from_iter(
+            lost.iter().map(|(name, value)| format!(" --config {name}={}", shell_quote(value))),
+        );
+        let following =
+            Vec::from_iter(lost.iter().map(|(name, _)| *name).filter(|name| target.is_following(name)));
+        let prerequisite = if following.is_empty() {
+            String::new()
+        } else {
+            let is_retention = following.iter().all(|name| name.starts_with("retention."));
+            let alternative = if is_retention { "--keep-longer or " } else { "" };
+            format!(
+                "repeat `mirror create` with {alternative}--exclude-settings {}, and ",
+                following.join(",")
+            )
+        };
+        let text = format!(
+            "a deleted copy had settings that this copy lacks. To restore them, {prerequisite}run `highwater topic alter \
+             TOPIC{flags}` here. If they were a trial's, or the source has changed them since, `highwater mirror forget {} \
+             --settings TOPIC --execute` discards them.",
+            self.cluster_id
+        );
+        Some(MirrorFinding::for_topic(FindingVerdict::Note, self.topic, text).needing(Decision::Settings))
+    }
 }

@@ -130,16 +130,21 @@ impl TargetTopic<'_> {
             && self.effective_value(settings, name).is_some_and(|current| is_lower_limit(&current, value))
     }
 
-    /// Whether a copy with the explicit `settings` lacks the `value` that a deleted copy had. If the setting `name`
-    /// follows the source, only a longer retention counts. A setting that is never copied counts as chosen once it has any value.
+    /// Whether a topic with the explicit `settings` has `value` for the setting `name`.
+    pub(crate) fn has_value(&self, settings: &ConfigMap, name: &str, value: &str) -> bool {
+        self.effective_value(settings, name).is_some_and(|current| is_equivalent(&current, value))
+    }
+
+    /// Whether a copy with the explicit `settings` lacks the `value` that a deleted copy had. A shorter retention does
+    /// not count. A setting that is never copied counts as chosen once it has any value.
     pub(crate) fn has_lost_setting(&self, settings: &ConfigMap, name: &str, value: &str) -> bool {
         let Some(current) = self.effective_value(settings, name) else { return false };
         match SettingRule::for_setting(name, self.has_local_retention, self.options) {
-            SettingRule::Follows => self.is_longer_retention(settings, name, value),
+            SettingRule::Follows if name.starts_with("retention.") => is_lower_limit(&current, value),
             // The deleted copy had this policy from the source, which may have changed it since.
             SettingRule::Once if name == CLEANUP_POLICY => false,
             SettingRule::IncreaseOnly => is_lower_limit(&current, value),
-            SettingRule::Once => !is_equivalent(&current, value),
+            SettingRule::Follows | SettingRule::Once => !is_equivalent(&current, value),
             SettingRule::Excluded | SettingRule::Local => {
                 !settings.contains_key(name) && !is_equivalent(&current, value)
             }

@@ -12,7 +12,7 @@ use crate::finding::{
     STANDBY_NOTE, STANDBY_SUSPENDED, merge_findings,
 };
 use crate::ownership::{TargetTopics, TopicOrigin, was_promoted};
-use crate::saved_settings;
+use crate::saved_settings::SavedSettings;
 use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
 use highwater_core::config::{ConfigMap, REMOTE_STORAGE};
@@ -384,16 +384,11 @@ impl SyncDraft<'_> {
         } else {
             target.translate(source)
         };
-        let saved = self.image().mirrors().history().saved_settings(&self.mirror.cluster_id, &source.name);
-        if current.is_none() {
-            saved_settings::restore_longer_retention(&target, &mut translated.settings, &saved);
-        }
-        let lost = saved_settings::finding(
-            &target,
-            (&self.mirror.cluster_id, &source.name),
-            &translated.settings,
-            &saved,
-        );
+        let saved = SavedSettings::new(self.image(), &self.mirror.cluster_id, &source.name);
+        let settled =
+            if current.is_none() { saved.restore(&target, &mut translated.settings) } else { Vec::new() };
+        let lost = saved.finding(&target, &translated.settings);
+        self.records.extend(settled);
         self.findings.extend(translated.findings.into_iter().chain(lost));
         let mut settings = translated.settings;
         if current != Some(&settings) && is_paused {

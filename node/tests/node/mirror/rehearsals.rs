@@ -63,6 +63,25 @@ fn the_own_settings_of_a_deleted_copy_need_a_decision() {
 }
 
 #[test]
+fn a_saved_setting_needs_a_decision_even_if_the_next_mirror_copies_it() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --config segment.ms=60000");
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.run_ok("topic alter orders --config max.message.bytes=9000000");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        // The new copy has got this setting back, so it follows the source again.
+        old.run_ok("topic alter orders --config segment.ms=70000");
+        let refusal = new.assert_output("mirror promote old", 1, "--exclude-settings max.message.bytes, and");
+        assert!(
+            refusal.contains("--config max.message.bytes=9000000") && !refusal.contains("segment"),
+            "{refusal}"
+        );
+    });
+}
+
+#[test]
 fn a_standby_that_omits_a_flag_reports_its_saved_retention_until_it_is_forgotten() {
     with_pair(start_broker, |old, new| {
         old.run_ok("topic create orders");
