@@ -283,10 +283,17 @@ impl MirrorFinding {
 
 impl fmt::Display for MirrorFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.has_topic_prefix {
-            write!(f, "{}: ", format_name_list(&self.topics))?;
+        if !self.has_topic_prefix {
+            return f.write_str(&self.text);
         }
-        f.write_str(&self.text)
+        // The text has a placeholder so that the findings of several topics merge. With one topic, it can be pasted.
+        let text = match self.topics.as_slice() {
+            [topic] => {
+                self.text.replace(" TOPIC ", &format!(" {topic} ")).replace(" TOPIC`", &format!(" {topic}`"))
+            }
+            _ => self.text.clone(),
+        };
+        write!(f, "{}: {text}", format_name_list(&self.topics))
     }
 }
 

@@ -75,7 +75,8 @@ fn a_saved_setting_needs_a_decision_even_if_the_next_mirror_copies_it() {
         old.run_ok("topic alter orders --config segment.ms=70000");
         let refusal = new.assert_output("mirror promote old", 1, "--exclude-settings max.message.bytes, and");
         assert!(
-            refusal.contains("--config max.message.bytes=9000000") && !refusal.contains("segment"),
+            refusal.contains("topic alter orders --config max.message.bytes=9000000")
+                && !refusal.contains("segment"),
             "{refusal}"
         );
     });
