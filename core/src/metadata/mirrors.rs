@@ -229,6 +229,8 @@ pub enum CopiedRule {
     /// Records that a deleted mirror had `--keep-longer`. The entry ends with the next promotion. Occurs only in a
     /// [`SourceHistory`].
     KeepLonger,
+    /// A name in the `--exclude-settings` of a deleted mirror. Occurs only in a [`SourceHistory`].
+    ExcludedSetting(String),
 }
 
 impl CopiedRule {

@@ -315,6 +315,7 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
     if !exclusion.is_empty() {
         markers.push(CopiedRule::ExcludedAcls(exclusion));
     }
+    markers.extend(mirrors.options(name).excluded_settings.iter().cloned().map(CopiedRule::ExcludedSetting));
     markers.extend(mirrors.is_standby(name).then_some(CopiedRule::Standby));
     markers
         .extend(mirrors.get(name).is_some_and(|it| it.has_local_retention).then_some(CopiedRule::KeepLonger));

@@ -54,12 +54,13 @@ impl SyncDraft<'_> {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
                 ValueOwner::Group(_) => catalog.group_settings.is_some(),
             };
-            if self.options.excluded_settings.contains(&key.1) || self.is_full() {
-                continue;
+            if self.is_full() {
+                break;
             }
-            if !is_read {
-                self.findings
-                    .extend(copied.get(key).and_then(|it| self.unchecked_quota_finding(key, it, topics)));
+            if !is_read || self.options.excluded_settings.contains(&key.1) {
+                let is_confirmed = |it: &&CopiedValue| source_values.get(key) == Some(&it.value);
+                let unconfirmed = copied.get(key).filter(|it| !is_confirmed(it));
+                self.findings.extend(unconfirmed.and_then(|it| self.trial_value_finding(key, it, topics)));
                 continue;
             }
             let target_value = self.current_value(key);
@@ -97,20 +98,19 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Requires a decision about a quota that a trial has copied, and that a mirror with `--no-acls` cannot check.
-    fn unchecked_quota_finding(
+    /// Requires a decision about a value that a trial has copied, and that this mirror neither follows nor finds at the source.
+    fn trial_value_finding(
         &self,
         key: &ValueKey,
         copied: &CopiedValue,
         topics: &TargetTopics,
     ) -> Option<MirrorFinding> {
-        let is_unchecked = matches!(key.0, ValueOwner::Clients(_)) && !self.mirror.should_copy_rules;
         let is_left_by_trial = self.inherited_rules.contains(&copied.rule) && !topics.has_topic_in_use();
         let is_in_effect = self.current_value(key).as_ref() == Some(&copied.value);
-        (is_unchecked && is_left_by_trial && is_in_effect).then(|| {
+        (is_left_by_trial && is_in_effect).then(|| {
             let sentence = format!(
-                "{} is {} here. An earlier mirror copied it, and only a mirror with --acls sees whether the source has \
-                 changed it. To remove it, run `{}` here.",
+                "{} is {} here. An earlier mirror copied it, this one leaves it out, and the source may have changed it. \
+                 To remove it, run `{}` here.",
                 describe_key(key),
                 copied.value,
                 alter_command(key, None)
@@ -197,6 +197,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::Registry(_)
                 | CopiedRule::DeletedCopy(_)
                 | CopiedRule::KeepLonger
+                | CopiedRule::ExcludedSetting(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.
@@ -245,7 +246,7 @@ impl SyncDraft<'_> {
         } else if may_be_in_use && target_value.is_some() {
             let command = alter_command(key, source_value);
             return self.findings.push(withheld_change_finding(&difference, &command, topics));
-        } else if may_be_in_use && let Some(risk) = self.risk_of_new_value(&key.0, topics) {
+        } else if let Some(risk) = self.risk_of_new_value(key, may_be_in_use, topics) {
             let sentence = format!(
                 "{difference}. {risk}. To apply it, run `{}` here.",
                 alter_command(key, source_value)
@@ -270,9 +271,18 @@ impl SyncDraft<'_> {
         self.findings.push(MirrorFinding::new(verdict, sentence));
     }
 
-    /// Describes how a quota or setting that `owner` has only at the source could disturb the clients of promoted topics.
-    fn risk_of_new_value(&self, owner: &ValueOwner, topics: &TargetTopics) -> Option<&'static str> {
+    /// Describes how the source's new value of a quota or setting could disturb the clients of another stage.
+    fn risk_of_new_value(
+        &self,
+        (owner, name): &ValueKey,
+        may_be_in_use: bool,
+        topics: &TargetTopics,
+    ) -> Option<&'static str> {
         match owner {
+            _ if self.is_excluded_by_other_stage(name, topics) => {
+                Some("Another stage has it in --exclude-settings")
+            }
+            _ if !may_be_in_use => None,
             ValueOwner::Clients(_) => {
                 topics.has_topic_in_use().then_some("A new quota could throttle the clients that have moved")
             }
@@ -280,6 +290,14 @@ impl SyncDraft<'_> {
                 .was_group_excluded(id)
                 .then_some("The group was in --exclude-groups when an earlier stage moved, and may run here"),
         }
+    }
+
+    /// Whether another mirror of the source excludes the setting `name`, or a deleted one did and a promoted topic exists.
+    fn is_excluded_by_other_stage(&self, name: &String, topics: &TargetTopics) -> bool {
+        let mirrors = self.image().mirrors();
+        let was_excluded = self.inherited_rules.contains(&CopiedRule::ExcludedSetting(name.clone()));
+        (was_excluded && topics.has_topic_in_use())
+            || mirrors.siblings(self.name).any(|it| mirrors.options(it).excluded_settings.contains(name))
     }
 
     /// Whether a deleted mirror has excluded `group`, and has promoted a topic that still exists.

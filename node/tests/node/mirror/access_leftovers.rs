@@ -75,3 +75,32 @@ fn a_trials_denial_needs_a_decision_in_an_attempt_without_acls() {
         new.assert_output("mirror promote old", 1, "whether the source has removed it: deny read");
     });
 }
+
+const LIMIT: &str = "share.delivery.count.limit";
+
+#[test]
+fn a_later_mirror_withholds_the_group_setting_that_an_earlier_stage_excluded() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        old.run_ok(&format!("group alter workers --config {LIMIT}=2"));
+        complete_stage(old, new, &format!("orders --exclude-settings {LIMIT}"));
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 1, "is not set here, and 2 at the source. Another stage");
+    });
+}
+
+#[test]
+fn an_exclusion_does_not_hide_a_trials_group_setting() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        old.run_ok(&format!("group alter workers --config {LIMIT}=2"));
+        new.mirror(old);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        old.run_ok(&format!("group alter workers --unset {LIMIT}"));
+        start_stage(old, new, &format!("orders --exclude-settings {LIMIT}"));
+        let remedy = format!("group alter workers --unset {LIMIT}");
+        new.assert_output("mirror promote old", 1, &remedy);
+        new.run_ok(&remedy);
+        new.run_ok("mirror promote old");
+    });
+}
