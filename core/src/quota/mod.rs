@@ -33,7 +33,7 @@ pub enum QuotaKind {
 
 impl QuotaKind {
     /// Parses a quota key such as `producer_byte_rate`. Returns `None` for an unknown key.
-    pub(crate) fn from_key(key: &str) -> Option<Self> {
+    pub fn from_key(key: &str) -> Option<Self> {
         Some(match key {
             "producer_byte_rate" => Self::Produce,
             "consumer_byte_rate" => Self::Fetch,

@@ -86,15 +86,19 @@ impl MirrorService {
         // the command returns.
         let findings =
             syncing::apply_catalog(&self, name, &catalog).await.map_err(|_| not_controller_error())?;
-        let removed = acls_only_in(&image, &self.host.image());
+        let removed = plan::acls_only_in(&image, &self.host.image());
         notes.extend(
             (!removed.is_empty()).then(|| format!("These ACLs are removed here: {}.", removed.join(", "))),
         );
-        let added = acls_only_in(&self.host.image(), &image);
+        let added = plan::acls_only_in(&self.host.image(), &image);
         let is_first_attempt =
             image.mirrors().get(name).is_none() && !image.mirrors().has_migrated_from(&mirror.cluster_id);
         if !is_first_attempt && !added.is_empty() {
             notes.push(format!("These ACLs are added here: {}.", plan::format_name_list(&added)));
+        }
+        let changed = plan::changed_settings(&image, &self.host.image(), name);
+        if !changed.is_empty() {
+            notes.push(format!("These settings are changed here: {}.", plan::format_name_list(&changed)));
         }
         let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);
         let findings = [findings, merge_findings(saved)].concat();
@@ -151,6 +155,7 @@ impl MirrorService {
                 "--exclude-acls matches no ACL of the source yet, so all of them are copied.".to_owned(),
             );
         }
+        notes.extend(plan::unknown_settings_note(options));
         Ok(PreparedDefinition { catalog, registry_id, notes })
     }
 
@@ -171,12 +176,16 @@ impl MirrorService {
         let scope = MirrorScope { mirror: name.to_owned(), topics: Vec::new() };
         let mut notes =
             [vec![crate::dry_run::headline(&after, &scope, verb)?], narrowing, registry_notes].concat();
-        let added = acls_only_in(&after, &before);
-        let removed = acls_only_in(&before, &after);
+        let added = plan::acls_only_in(&after, &before);
+        let removed = plan::acls_only_in(&before, &after);
         notes.extend(
             (!added.is_empty()).then(|| format!("would add ACLs: {}", plan::format_name_list(&added))),
         );
         notes.extend((!removed.is_empty()).then(|| format!("would remove ACLs: {}", removed.join(", "))));
+        let changed = plan::changed_settings(&before, &after, name);
+        notes.extend(
+            (!changed.is_empty()).then(|| format!("would change {}", plan::format_name_list(&changed))),
+        );
         notes.extend(mirror.schemas_url.as_ref().map(|url| {
             format!(
                 "would copy the schemas of {url}; a dry run does not list the resulting changes or conflicts"
@@ -344,10 +353,4 @@ fn inherit_credentials(existing: &Mirror, requested: &mut Mirror) {
 /// Whether `mirror` has settings for its source's clients, even if they cannot be decoded.
 fn has_client_settings(mirror: &Mirror) -> bool {
     decode_client_settings(&mirror.client).is_none_or(|settings| !settings.is_empty())
-}
-
-/// Describes each ACL that `image` has and `other` lacks.
-fn acls_only_in(image: &MetadataImage, other: &MetadataImage) -> Vec<String> {
-    let acls = image.security().acls.iter().filter(|acl| !other.security().acls.contains(acl));
-    acls.map(ToString::to_string).collect()
 }

@@ -8,6 +8,7 @@ mod acl_overlap;
 mod acl_stages;
 mod acls;
 mod blocks;
+mod changes;
 mod consumers;
 mod cutover;
 mod defaults;
@@ -22,6 +23,7 @@ mod values;
 
 pub(crate) use acl_stages::compile_exclusion;
 pub use blocks::withheld_block_notes;
+pub use changes::{acls_only_in, changed_settings, unknown_settings_note};
 pub use consumers::record_consumers;
 pub use cutover::{
     expire_cutover, fail_over, missing_topics_note, promote, promotion_scope, start_failover, start_promotion,

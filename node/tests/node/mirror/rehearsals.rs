@@ -83,6 +83,20 @@ fn a_saved_setting_needs_a_decision_even_if_the_next_mirror_copies_it() {
 }
 
 #[test]
+fn create_reports_a_misspelt_exclusion_and_the_settings_that_ending_one_replaces() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --config retention.ms=86400000");
+        new.mirror(old);
+        let exclude = "mirror create old --exclude-settings retention.ms,retention.msec,consumer_byte_rate";
+        new.assert_output(exclude, 0, "does not have: retention.msec.");
+        new.run_ok("topic alter orders --config retention.ms=-1");
+        for command in ["mirror create old --no-exclusions --dry-run", "mirror create old --no-exclusions"] {
+            new.assert_output(command, 0, "retention.ms of orders from -1 to 86400000");
+        }
+    });
+}
+
+#[test]
 fn a_standby_that_omits_a_flag_reports_its_saved_retention_until_it_is_forgotten() {
     with_pair(start_broker, |old, new| {
         old.run_ok("topic create orders");
