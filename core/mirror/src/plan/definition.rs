@@ -11,7 +11,6 @@ use highwater_core::metadata::{
     CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
     MirrorTopic, PlanContext, Record,
 };
-use highwater_core::security::Permission;
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
 
@@ -195,7 +194,7 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
 /// Returns the notes that say what the deletion of a mirror and its copies leaves behind in both clusters.
 pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let mut notes = history::history_notes(image, name);
-    notes.extend(remaining_grants_note(image, name));
+    notes.extend(remaining_copies_notes(image, name));
     let mut fenced = mirrored_topics(image, name);
     fenced.retain(|(_, copy)| copy.is_fenced && !copy.phase.is_writable());
     if let Some(mirror) = image.mirrors().get(name)
@@ -210,25 +209,32 @@ pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     notes
 }
 
-/// Names the grants that a mirror has copied, if it has promoted nothing. They outlive an abandoned attempt.
-fn remaining_grants_note(image: &MetadataImage, name: &str) -> Option<String> {
+/// Names the ACLs that a mirror has copied, and counts its quotas and group settings, if it has promoted nothing. They
+/// outlive an abandoned attempt.
+fn remaining_copies_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let mirrors = image.mirrors();
     if mirrors.topics_of(name).any(|(_, copy)| copy.phase.is_writable()) {
-        return None;
+        return Vec::new();
     }
-    let acls = mirrors
-        .rules_of(name)
-        .filter_map(|rule| if let CopiedRule::Acl(acl) = rule { Some(acl) } else { None });
-    let grants =
-        acls.filter(|acl| acl.permission == Permission::Allow && image.security().acls.contains(acl));
-    let grants = Vec::from_iter(grants.map(ToString::to_string));
-    (!grants.is_empty()).then(|| {
+    let mut acls = Vec::new();
+    let mut value_count = 0;
+    for rule in mirrors.rules_of(name) {
+        match rule {
+            CopiedRule::Acl(acl) if image.security().acls.contains(acl) => acls.push(acl.to_string()),
+            CopiedRule::Value(..) | CopiedRule::Quota(..) => value_count += 1,
+            _ => {}
+        }
+    }
+    let acls_note = (!acls.is_empty()).then(|| {
         format!(
             "These copied ACLs stay here until `highwater acl remove`: {}. Leave them if you will mirror this source again, \
              because no mirror restores a grant that you have removed.",
-            format_name_list(&grants)
+            format_name_list(&acls)
         )
-    })
+    });
+    let values_note =
+        (value_count > 0).then(|| format!("Copied quotas and group settings stay here: {value_count}."));
+    acls_note.into_iter().chain(values_note).collect()
 }
 
 /// Returns the quoted command that removes the ACLs of `promote --fence` at the source.

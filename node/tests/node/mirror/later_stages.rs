@@ -293,12 +293,15 @@ fn the_deletion_of_an_abandoned_attempt_names_its_grants() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders");
         old.run_ok("acl allow --user dev --operation all --group tests");
+        old.run_ok("acl deny --user eve --operation all --group tests");
+        old.run_ok("group alter workers --config share.delivery.count.limit=2");
         start_stage(old, new, "orders");
-        new.assert_output(
+        let notes = new.assert_output(
             "mirror delete old --delete-topics --execute",
             0,
             "stay here until `highwater acl remove`",
         );
+        assert!(notes.contains("User:eve") && notes.contains("group settings stay here: 1"), "{notes}");
     });
 }
 
