@@ -10,6 +10,7 @@ mod attach;
 mod deleted;
 mod excluded;
 mod standby;
+mod trimmed;
 mod unmatched;
 
 pub use activity::GroupOffsetTracker;
@@ -180,6 +181,7 @@ impl<'a> TargetOffsets<'a> {
             let (excluded, pairs): (Vec<_>, Vec<_>) =
                 self.topic_offsets(group).into_iter().partition(|it| exclusions.is_excluded(it));
             comparison.findings.extend(excluded.iter().filter_map(GroupTopicOffsets::exclusion_note));
+            comparison.findings.extend(pairs.iter().filter_map(|pair| self.trimmed_finding(pair)));
             // The tracker decides again about the conflicts that only persist a `SourcePresence`.
             comparison.conflicts.retain(|(id, topic), conflict| {
                 *id != group.id

@@ -82,3 +82,19 @@ fn a_rewind_survives_a_rollback_with_a_decision() {
         assert_eq!(committed(new), 2);
     });
 }
+
+#[test]
+fn a_saved_offset_before_the_start_of_the_new_copy_needs_a_decision() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 6);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        commit(old, 6);
+        old.run_ok("topic trim orders --before-offset 8 --execute");
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "but this copy starts at 8");
+        commit(old, 8);
+        new.run_ok("mirror promote old");
+    });
+}
