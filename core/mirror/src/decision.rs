@@ -33,6 +33,11 @@ impl Decision {
         }
     }
 
+    /// Whether `text` is that of a finding that needs this decision.
+    pub fn is_required_by(self, text: &str) -> bool {
+        text.ends_with(&self.suffix())
+    }
+
     /// Returns the last sentence of a finding that needs this decision. The released encoding of a finding has no
     /// field for it, so the commands recognize this sentence.
     pub(crate) fn suffix(self) -> String {

@@ -154,7 +154,7 @@ impl MirrorFinding {
         if self.is_uncopied_registry() {
             return Some(Decision::Schemas);
         }
-        Decision::ALL.into_iter().find(|decision| self.text.ends_with(&decision.suffix()))
+        Decision::ALL.into_iter().find(|decision| decision.is_required_by(&self.text))
     }
 
     /// Removes the sentence that `needing` has added.

@@ -542,13 +542,26 @@ pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
         let is_deleted = own_offsets(key, saved, target.groups).is_none();
         let is_reset = !offsets_ahead(target.image, key, saved).is_empty()
             && is_superseded(target.image, key, saved, target.groups);
-        let is_obsolete =
-            (is_restored && (is_deleted || is_reset)) || is_following_after_failover(target, key, saved);
+        let is_obsolete = (is_restored && (is_deleted || is_reset))
+            || is_following_after_failover(target, key, saved)
+            || is_moved_back_exactly(target, key, saved);
         if is_obsolete && is_copying(target.image, topic) {
             records.push(removal_record(key));
         }
     }
     records
+}
+
+/// Whether a group follows the source at exactly its saved offsets, as after the documented rollback. It then neither
+/// skips nor repeats a record.
+fn is_moved_back_exactly(target: TargetOffsets<'_>, key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
+    let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
+    let positions =
+        |offsets: &PartitionOffsets| Vec::from_iter(offsets.iter().map(|(index, it)| (*index, it.0)));
+    saved.state == SavedOffsetsState::GroupReturned
+        && current
+            .is_some_and(|it| !it.is_active_locally && positions(&it.offsets) == positions(&saved.offsets))
+        && target.has_records_from(saved.copy_id, &saved.offsets)
 }
 
 /// Whether a group has the source's offsets in place of unusable ones from a failed-over topic. That is the purpose of

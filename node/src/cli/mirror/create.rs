@@ -10,6 +10,7 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
+use highwater_mirror::decision::Decision;
 use highwater_mirror::finding::{
     EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING,
     empty_mirror_reason, escalate_for_standby, format_findings,
@@ -221,8 +222,8 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         };
         let mut notes = controller::notes(controller::send(&client, &command).await?)?;
         if args.wait {
-            // The wait ends with the outcome of each restore.
-            notes.retain(|note| !note.contains(RESTORE_PENDING));
+            // These notes precede the comparison of the groups. The wait ends with the outcome for each group.
+            notes.retain(|note| !note.contains(RESTORE_PENDING) && !Decision::Offsets.is_required_by(note));
         }
         let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);

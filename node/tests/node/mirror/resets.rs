@@ -98,3 +98,19 @@ fn a_saved_offset_before_the_start_of_the_new_copy_needs_a_decision() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn a_group_that_was_moved_back_exactly_needs_no_decision() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 6);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        commit(old, 6);
+        let created = new.mirror(old);
+        assert!(!created.contains("--accept offsets"), "{created}");
+        new.run_ok("mirror verify old");
+        commit(old, 3);
+        assert!(!new.run_ok("mirror promote old").contains("deleted copy"));
+    });
+}
