@@ -182,6 +182,7 @@ impl MirrorService {
 
     async fn compare(self: Arc<Self>, name: String) -> Result<MirrorControlReply, MirrorRejection> {
         let (run, started_at) = (self.current_run(&name)?, Instant::now());
+        syncing::refresh_siblings(&self, &name).await;
         let failure = syncing::run_round(&self, &run, SyncRoundKind::Complete).await.err();
         if failure.is_none()
             && let Some(copier) = self.schema_copying_run(&run)

@@ -8,6 +8,7 @@ use crate::late_writes::LateWrites;
 use crate::promoting::PromotionAttempts;
 use crate::source::{DefaultAccess, SourceClient};
 use crate::{MirrorRun, MirrorService, commit_error, groups};
+use futures_util::future::join_all;
 use highwater_core::metadata::{MetadataImage, MirrorPhase, Record};
 use highwater_core::security::Authorizer;
 use highwater_core::sorted::SortedSet;
@@ -178,6 +179,20 @@ pub(crate) async fn run_round(
         None => {}
     }
     compared
+}
+
+/// Has the other mirrors of the source update the ACLs, quotas and group settings that they have copied. These apply to
+/// the topics of the mirror `name` too, and a promotion must not depend on when those mirrors last read the source.
+pub(crate) async fn refresh_siblings(mirrors: &Arc<MirrorService>, name: &str) {
+    let image = mirrors.host.image();
+    let is_running = |name: &&str| image.mirrors().get(name).is_some_and(|it| !it.is_paused);
+    let runs = image.mirrors().siblings(name).filter(is_running).filter_map(|name| mirrors.find_run(name));
+    let refresh = |run: Arc<MirrorRun>| async move {
+        let mut state = run.syncing.round_state.lock().await;
+        // That mirror's own rounds report a failure, and this mirror reports the differences that remain.
+        drop(sync_catalog(mirrors, &run, &mut state, SyncRoundKind::Complete).await);
+    };
+    join_all(Vec::from_iter(runs.map(refresh))).await;
 }
 
 /// Compares the topics, settings, ACLs, quotas and group offsets of a mirror's source and target, and copies

@@ -48,7 +48,9 @@ impl SyncDraft<'_> {
         }
         local.retain(|key| !copied_by_siblings.contains_key(key));
         let leftovers = self.leftover_values(topics);
-        let keys = source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers);
+        let of_siblings = self.selected_keys(copied_by_siblings.keys().cloned());
+        let keys =
+            source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers).chain(&of_siblings);
         for key in SortedSet::from_iter(keys) {
             let is_read = match key.0 {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
@@ -66,7 +68,15 @@ impl SyncDraft<'_> {
             let target_value = self.current_value(key);
             let was_removed_here = copied_by_siblings.contains_key(key) && target_value.is_none();
             let is_own_copy = copied.get(key).map(|it| &it.value) == target_value.as_ref();
-            if was_removed_here && !copied.contains_key(key) {
+            let is_siblings_copy = !copied.contains_key(key)
+                && copied_by_siblings.get(key).is_some_and(|it| Some(&it.value) == target_value.as_ref());
+            if is_siblings_copy {
+                self.findings.extend(sibling_value_finding(
+                    key,
+                    target_value.as_ref(),
+                    source_values.get(key),
+                ));
+            } else if was_removed_here && !copied.contains_key(key) {
                 self.record_copied_value(key, source_values.get(key), None);
             } else if leftovers.contains(key)
                 && !is_own_copy
@@ -121,17 +131,22 @@ impl SyncDraft<'_> {
 
     /// Returns the quotas, and the settings of selected groups, that still have the value of another source.
     fn leftover_values(&self, topics: &TargetTopics) -> SortedSet<ValueKey> {
-        let selection = selection_of(self.image(), self.name);
-        let is_selected = |owner: &ValueOwner| match owner {
-            ValueOwner::Clients(_) => true,
-            ValueOwner::Group(id) => selection.as_ref().is_some_and(|it| it.is_group_selected(id)),
-        };
         let leftover = |rule: &CopiedRule| {
             let CopiedRule::Value(owner, name, value) = rule else { return None };
             let is_unchanged = current_value(self.image(), owner, name).as_ref() == Some(value);
-            (is_unchanged && is_selected(owner)).then(|| (owner.clone(), name.clone()))
+            is_unchanged.then(|| (owner.clone(), name.clone()))
         };
-        topics.values_left_by_other_sources().filter_map(leftover).collect()
+        self.selected_keys(topics.values_left_by_other_sources().filter_map(leftover))
+    }
+
+    /// Returns `keys` without the settings of the groups that this mirror does not select, and therefore does not read.
+    fn selected_keys(&self, keys: impl Iterator<Item = ValueKey>) -> SortedSet<ValueKey> {
+        let selection = selection_of(self.image(), self.name);
+        let is_selected = |(owner, _): &ValueKey| match owner {
+            ValueOwner::Clients(_) => true,
+            ValueOwner::Group(id) => selection.as_ref().is_some_and(|it| it.is_group_selected(id)),
+        };
+        keys.filter(is_selected).collect()
     }
 
     /// Whether a value that an operator has set in the target may be left over from a rehearsal or, in a failback, from
@@ -402,6 +417,22 @@ fn leftover_finding(key: &ValueKey, target: Option<&String>, source: Option<&Str
         alter_command(key, source)
     );
     MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+}
+
+/// Requires a decision if a value that another mirror of the source has copied no longer equals the source's.
+fn sibling_value_finding(
+    key: &ValueKey,
+    target: Option<&String>,
+    source: Option<&String>,
+) -> Option<MirrorFinding> {
+    (target != source).then(|| {
+        let sentence = format!(
+            "{}. Another mirror of this source copied the value, and has not updated it. To apply the source's, run `{}` here.",
+            describe_difference(key, target, source),
+            alter_command(key, source)
+        );
+        MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+    })
 }
 
 /// Reports a value that stays for migrated applications. Only the operator knows whether any of them uses it.

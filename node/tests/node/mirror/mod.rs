@@ -15,6 +15,7 @@ mod promotion;
 mod rehearsals;
 mod resets;
 mod second_attempts;
+mod siblings;
 mod stale_offsets;
 mod stopped_partitions;
 mod tiering;
