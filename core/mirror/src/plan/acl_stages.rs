@@ -43,12 +43,11 @@ fn unchecked_grants_finding(grants: &[String]) -> MirrorFinding {
     MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
 }
 
-/// Reports an excluded `acl` that stays for a promoted topic. A grant that also opens a copy needs a decision, because the
+/// Reports an excluded `acl` that stays for another stage, as `reason` explains. A grant that also opens a copy needs a decision, because the
 /// operator has asked for the opposite.
-fn retained_exclusion_finding(acl: &Acl, topics: &TargetTopics) -> MirrorFinding {
+fn retained_exclusion_finding(acl: &Acl, reason: &str, topics: &TargetTopics) -> MirrorFinding {
     let sentence = format!(
-        "This excluded ACL stays while the clients of a promoted topic may need it: {acl}. \
-         If none of them does, `highwater acl remove` ends it."
+        "This excluded ACL stays {reason}: {acl}. If no client needs it, `highwater acl remove` ends it."
     );
     let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
     let can_open_copies = acl.permission == Permission::Allow
@@ -419,7 +418,7 @@ impl SyncDraft<'_> {
                 return true;
             }
             let finding = if is_excluded && !is_revoked {
-                retained_exclusion_finding(acl, topics)
+                retained_exclusion_finding(acl, "while the clients of a promoted topic may need it", topics)
             } else if !is_excluded && is_administrative(acl) && !topics.is_copying() {
                 self.revoked_administrator_finding(acl)
             } else {
@@ -647,6 +646,17 @@ impl SyncDraft<'_> {
         let image = self.image().clone();
         let mut by_type: SortedMap<ResourceType, Vec<String>> = SortedMap::new();
         for acl in image.security().acls.iter() {
+            let is_siblings_grant = acl.permission == Permission::Allow
+                && self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+                && !self.was_copied(acl);
+            // `report_target_only_acls` reports such a grant on a topic.
+            if is_siblings_grant && excluded.contains(acl) && acl.resource_type != ResourceType::Topic {
+                self.findings.push(retained_exclusion_finding(
+                    acl,
+                    "because another mirror has copied it",
+                    topics,
+                ));
+            }
             let is_tracked = source_acls.contains(acl)
                 || excluded.contains(acl)
                 || self.was_copied(acl)

@@ -53,3 +53,15 @@ fn the_second_mirrors_exclusion_stops_the_updates_of_the_first() {
         new.assert_output("mirror verify first", 0, "is 2 here, and 3 at the source. Another stage");
     });
 }
+
+#[test]
+fn an_excluded_administrator_that_the_first_mirror_copied_needs_a_decision() {
+    with_pair(start_with_acls, |old, new| {
+        start_first_stage(old, new);
+        new.run_ok("mirror promote first");
+        create_mirror(old, new, "second --topics refunds --exclude-acls intern");
+        new.assert_output("mirror promote second", 1, "alter on the cluster for User:intern");
+        new.run_ok("acl remove --user intern --operation alter --cluster");
+        new.run_ok("mirror promote second");
+    });
+}
