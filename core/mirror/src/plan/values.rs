@@ -279,7 +279,11 @@ impl SyncDraft<'_> {
                 }
                 Err(reason) => (
                     FindingVerdict::Differs,
-                    format!("{difference}: {reason} --exclude-settings {} leaves it out.", key.1),
+                    format!(
+                        "{difference}: {}. Make this cluster accept the value, or leave it out with --exclude-settings {}.",
+                        reason.trim_end_matches('.'),
+                        key.1
+                    ),
                 ),
             }
         };
