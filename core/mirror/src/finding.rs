@@ -189,7 +189,7 @@ impl MirrorFinding {
     }
 
     /// Whether this finding names writable topics that lack records of the source.
-    pub(crate) fn is_missing_records(&self) -> bool {
+    pub fn is_missing_records(&self) -> bool {
         self.text.ends_with(ONLY_COPY_WARNING)
     }
 

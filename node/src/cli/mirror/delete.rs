@@ -102,7 +102,9 @@ async fn delete(client: &Client, args: &DeleteArgs) -> Result<Deleted, CliError>
     }
     let mut impact = DeletionImpact::default();
     if !is_refused && let Some(status) = &mut compared {
-        impact = check_impact(client, args, status, &deleted.deleted_topics).await?;
+        let is_last_mirror =
+            all.iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id).count() == 1;
+        impact = check_impact(client, args, status, &deleted.deleted_topics, is_last_mirror).await?;
         deleted.report_impact(args, status, &impact);
     }
     let notes = send_deletion(client, args, &deleted).await?;
@@ -149,13 +151,14 @@ async fn check_impact(
     args: &DeleteArgs,
     status: &mut MirrorStatus,
     copies: &[String],
+    is_last_mirror: bool,
 ) -> Result<DeletionImpact, CliError> {
     let impact = assess(client, status).await;
     if !copies.is_empty() {
         impact.retain_affected_groups(status);
     }
     if !args.force {
-        check_losses(args, status, &impact)?;
+        check_losses(args, status, &impact, is_last_mirror)?;
     }
     if args.execute && !args.force {
         check_no_consumers(client, copies).await?;
@@ -277,12 +280,20 @@ fn stranded_groups_note(
 }
 
 /// Refuses a deletion that needs `--force`. Lists every reason, because the flag overrides them all.
-fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpact) -> Result<(), CliError> {
+fn check_losses(
+    args: &DeleteArgs,
+    status: &MirrorStatus,
+    impact: &DeletionImpact,
+    is_last_mirror: bool,
+) -> Result<(), CliError> {
     let mut reasons = Vec::new();
     if status.topics.iter().any(|topic| topic.phase.is_writable()) {
         reasons.extend(group_reasons(status)?);
         reasons.extend(late_records_reason(status));
         reasons.extend(not_compared_reason(status));
+        if is_last_mirror {
+            reasons.extend(earlier_stages_reason(status));
+        }
     }
     let has_only_writable_topics = !status.topics.is_empty() && status.copies().is_empty();
     reasons.extend((args.delete_topics && has_only_writable_topics).then(|| no_copies_reason(status)));
@@ -325,6 +336,21 @@ fn late_records_reason(status: &MirrorStatus) -> Option<String> {
         format_name_list(&late),
         status.name
     ))
+}
+
+/// Names the topics of earlier stages that lack records of the source. Nothing reports them once the source has no mirror.
+fn earlier_stages_reason(status: &MirrorStatus) -> Option<String> {
+    let mut findings = status.findings();
+    findings.retain(|it| it.verdict == FindingVerdict::Differs && it.is_missing_records());
+    let is_of_earlier_stage = |name: &str| status.topics.iter().all(|topic| topic.name != name);
+    let causes = findings.iter().filter_map(|it| it.restricted_to(is_of_earlier_stage));
+    let causes = Vec::from_iter(causes.map(|it| it.to_string()));
+    (!causes.is_empty()).then(|| {
+        format!(
+            "This is the source's last mirror, and an earlier stage is incomplete:\n    {}",
+            causes.join("\n    ")
+        )
+    })
 }
 
 /// Explains why records and commits that reached the source after a promotion cannot be ruled out.

@@ -65,3 +65,18 @@ fn an_excluded_administrator_that_the_first_mirror_copied_needs_a_decision() {
         new.run_ok("mirror promote second");
     });
 }
+
+#[test]
+fn the_last_mirror_is_not_deleted_while_an_earlier_stage_has_late_records() {
+    with_pair(start_with_acls, |old, new| {
+        start_first_stage(old, new);
+        new.run_ok("mirror promote first");
+        new.run_ok("mirror delete first");
+        old.produce("orders", 0..5);
+        create_mirror(old, new, "second --topics refunds");
+        new.run_ok("mirror promote second refunds");
+        new.assert_output("mirror delete second", 1, "Save them with `highwater consume orders`");
+        new.run_ok("mirror create second --exclude-topics orders");
+        new.run_ok("mirror delete second");
+    });
+}
