@@ -33,6 +33,9 @@ pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 /// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
 pub const RESTORE_PENDING: &str = "gets its offsets from the deleted copy back once this copy has caught up";
 
+/// The start of the sentence that lists a group's saved offsets.
+pub(crate) const SAVED_OFFSETS_WERE: &str = "They were";
+
 /// The start of the finding for the grants that the exclusion of another or a deleted mirror withholds.
 pub const EXCLUDED_BY_OTHER_MIRROR: &str =
     "These ACLs are not copied, because an earlier or another mirror of this source has excluded them";
@@ -203,9 +206,13 @@ impl MirrorFinding {
     /// source. So is a pending restore of offsets, which the failover cancels. A recreated topic loses its remedy.
     /// `mirror attach` needs the source, so the advice is to reset the group instead.
     pub fn after_failover(self) -> Self {
-        if let Some((group, _)) = self.text.rsplit_once(RESTORE_PENDING) {
+        if let Some((group, details)) = self.text.rsplit_once(RESTORE_PENDING) {
+            let offsets = details
+                .split_inclusive(". ")
+                .find(|it| it.starts_with(SAVED_OFFSETS_WERE))
+                .unwrap_or_default();
             let text = format!(
-                "{group}was still waiting for its offsets from the deleted copy, and a failover discards them. \
+                "{group}was still waiting for its offsets from the deleted copy, and a failover discards them. {offsets}\
                  `highwater group reset-offsets` sets its position."
             );
             return Self { verdict: FindingVerdict::Note, text, ..self };

@@ -2,7 +2,7 @@
 //! and the commands that discard them.
 
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
+use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING, SAVED_OFFSETS_WERE};
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection, MirrorScope};
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics, source_record};
@@ -321,12 +321,12 @@ fn describe(
     state: SavedOffsetsState,
 ) -> String {
     let group = &key.group;
-    let offsets = list_offsets("They were", &saved.offsets);
+    let offsets = list_offsets(SAVED_OFFSETS_WERE, &saved.offsets);
     let reason = match state {
         SavedOffsetsState::Pending => {
             let remedy = pending_remedy(image, mirror, selection, key, saved);
             return format!(
-                "the group {group} {RESTORE_PENDING}, unless it has returned to the source. {remedy}"
+                "the group {group} {RESTORE_PENDING}, unless it has returned to the source.{offsets} {remedy}"
             );
         }
         SavedOffsetsState::Restored => {

@@ -131,7 +131,12 @@ fn the_higher_offset_wins_if_none_was_recorded_at_the_source() {
 fn attach_and_failover_cancel_a_pending_restore() {
     let image = rolled_back_at(20).image;
     let pending = saved_offsets::findings(&image, MIRROR_NAME, FindingVerdict::Pending).remove(0);
-    assert!(pending.after_failover().to_string().contains("a failover discards them"));
+    assert!(
+        pending
+            .after_failover()
+            .to_string()
+            .contains("a failover discards them. They were 20 in partition 0.")
+    );
     let group = SourceGroup { id: "workers".to_owned(), ..SourceGroup::default() };
     assert_eq!(saved_offsets::pending_replacements(&image, &all_topics(), &group)[0].from, Some(20));
     let image = image.replayed(&saved_offsets::discard_attached(&image, &all_topics(), &[group.id]));
