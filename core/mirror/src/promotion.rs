@@ -37,17 +37,6 @@ pub struct SourceEnd {
     pub last_stable_offset: Offset,
 }
 
-/// Asks for a decision about a registry `mode` that would keep producers from registering schemas after a failover.
-pub fn registry_mode_finding(image: &MetadataImage, mirror: &str, mode: &str) -> Option<MirrorFinding> {
-    image.mirrors().is_standby(mirror).then(|| {
-        let sentence = format!(
-            "Only this cluster's schema registry has the mode {mode}, in which producers cannot register schemas. Run \
-             `highwater schema mode --set READWRITE` here."
-        );
-        MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Schemas)
-    })
-}
-
 /// The live versions of a subject that only the target has, and that follow the source's latest version. They may be
 /// left over from a trial or registered on purpose, so the mirror does not delete them.
 #[derive(Debug)]

@@ -16,12 +16,14 @@ use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
 pub use highwater_mirror::promotion::NewerVersions;
-use highwater_mirror::promotion::registry_mode_finding;
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
     deferred_conflict_finding, deleted_subjects_finding, target_only_subjects_finding, unresolved_ids_finding,
 };
-pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
+use highwater_mirror::schema_levels::registry_mode_finding;
+pub use highwater_mirror::schema_levels::{
+    CopiedLevels, GlobalSettingDifference, LevelDifference, LevelDifferenceCause, ScopeLevel,
+};
 use highwater_mirror::selection::is_topic_left_out;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -77,6 +79,8 @@ pub struct SchemaReport {
     pub deviations: Vec<String>,
     /// The global mode of the target's registry, if it rejects registrations and differs from the source's.
     pub restrictive_mode: Option<String>,
+    /// The other global settings that differ from the source's.
+    pub global_settings: Vec<GlobalSettingDifference>,
 }
 
 /// A subject or setting that cannot be copied.
@@ -391,6 +395,7 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
         unresolved_ids,
         deviations,
         restrictive_mode,
+        global_settings,
     } = report;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
@@ -401,7 +406,6 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
         });
     }
     let image = mirrors.host.image();
-    let mode_finding = restrictive_mode.and_then(|mode| registry_mode_finding(&image, &run.name, &mode));
     let topics = TargetTopics::new(&image, &run.mirror.cluster_id);
     let mut state = run.schemas.state.lock();
     for conflict in conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)) {
@@ -413,7 +417,8 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
     state.decisions.extend(deleted_subjects_finding(&deleted_subjects));
     state.decisions.extend(target_only_subjects_finding(&target_only_subjects, &topics));
-    state.decisions.extend(mode_finding);
+    state.decisions.extend(restrictive_mode.as_deref().map(registry_mode_finding));
+    state.decisions.extend(global_settings.iter().map(GlobalSettingDifference::finding));
     state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
     state.notes = staged_deletions.findings();
     state.deviations = deviations;

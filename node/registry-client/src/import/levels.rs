@@ -6,8 +6,10 @@ use super::plan::IMPORT;
 use super::settings::{NO_SETTINGS, Settings};
 use super::{Contents, Import};
 use crate::{RegistryError, subject};
-use highwater_mirror_link::schemas::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
-use std::collections::BTreeMap;
+use highwater_mirror_link::schemas::{
+    CopiedLevels, GlobalSettingDifference, LevelDifference, LevelDifferenceCause, ScopeLevel,
+};
+use std::collections::{BTreeMap, BTreeSet};
 
 const LEVEL: &str = "compatibilityLevel";
 
@@ -126,6 +128,27 @@ impl Import {
             })
         }));
         differences
+    }
+
+    /// Reads the target's global settings again, and returns those that differ from the source's, except for the level.
+    pub(super) async fn global_setting_differences(
+        &self,
+    ) -> Result<Vec<GlobalSettingDifference>, RegistryError> {
+        let Some(source) = &self.desired.global else { return Ok(Vec::new()) };
+        let target = Settings::read(&self.target, "").await?;
+        // A flag that is off has the same effect as none.
+        let value = |settings: &Settings, name: &str| {
+            settings.config.as_ref()?.get(name).filter(|value| **value != false).map(ToString::to_string)
+        };
+        let names = source.config.iter().chain(&target.config).flat_map(|config| config.keys());
+        let differences = BTreeSet::from_iter(names.filter(|name| *name != LEVEL)).into_iter().map(|name| {
+            GlobalSettingDifference {
+                name: name.clone(),
+                target: value(&target, name),
+                source: value(source, name),
+            }
+        });
+        Ok(differences.filter(|it| it.target != it.source).collect())
     }
 
     /// Returns the global level and those of shared subjects, where they differ after a complete rollback. The

@@ -124,6 +124,7 @@ impl Copier {
                 && self.topic_of(name).is_none()
         });
         let mode = self.import.target.mode("").await?;
+        let global_settings = self.import.global_setting_differences().await?;
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
             topic: self.topic_of(name),
@@ -161,6 +162,7 @@ impl Copier {
             },
             unresolved_ids,
             deviations,
+            global_settings,
             restrictive_mode: mode
                 .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })

@@ -4,6 +4,8 @@ use super::harness::Broker;
 use super::schema_import::{export, populated_registry};
 use super::schemas::{ITEM, TIP, broker, order, register, url};
 use crate::retry::Retry;
+use highwater_core::config::ConfigMap;
+use highwater_registry_client::{Config, Registry, Remote};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -654,4 +656,26 @@ fn a_trials_subject_does_not_hide_its_global_level() {
     target.run("topic delete orders").ok();
     target.run("mirror create old --wait").ok();
     target.run("mirror promote old").assert_exit(1, &["schema level --set BACKWARD"]);
+}
+
+#[test]
+fn a_global_setting_or_mode_that_differs_needs_a_decision() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders pay --partitions 1").ok();
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old orders").ok();
+    enable_normalization(&source);
+    target.run("schema mode --set READONLY").ok();
+    let expected = ["normalize is not set here, and true at the source", "has the mode READONLY"];
+    target.run("mirror promote old pay").assert_exit(1, &expected);
+    target.run("schema mode --set READWRITE").ok();
+    enable_normalization(&target);
+    target.run("mirror promote old pay").ok();
+}
+
+fn enable_normalization(broker: &Broker) {
+    let registry = Registry::at(Remote::new(url(broker), &ConfigMap::new()).unwrap());
+    let config = Config::from_iter([("normalize".to_owned(), true.into())]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(registry.set_config("", Some(&config))).unwrap();
 }
