@@ -284,6 +284,7 @@ async fn wait_for_copy(
     let status = wait::until_caught_up_with(client, scope, &status).await?;
     check_selected_topics(selection, &status)?;
     check_schemas(client, &scope.mirror).await?;
+    findings::check_stage_has_topics(&status, "nothing is copied")?;
     let mut found = status.findings();
     if status.topics.is_empty()
         && let Some(reason) = empty_mirror_reason(&found)

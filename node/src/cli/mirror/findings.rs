@@ -1,8 +1,10 @@
 //! Formats the findings of the controller's comparison.
 
+use highwater_core::metadata::MirrorOptions;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::status::MirrorStatus;
+use highwater_mirror::selection::{MirrorSelection, TopicDecision};
+use highwater_mirror::status::{MirrorStatus, TopicStatus};
 use highwater_operations::CliError;
 use serde::Serialize;
 
@@ -71,6 +73,26 @@ pub(super) fn check_has_topics(
     }
     Err(CliError::new(format!(
         "no topic is writable, because the mirror has none\n  `highwater mirror create {mirror} --topics NAMES` selects others"
+    )))
+}
+
+/// Fails if all of a mirror's topics are writable and stem from an earlier `--topics`, as after a mistyped stage. The
+/// error begins with `outcome`.
+pub(super) fn check_stage_has_topics(status: &MirrorStatus, outcome: &str) -> Result<(), CliError> {
+    // An excluded topic still belongs to its stage.
+    let selection =
+        MirrorSelection::compile(&status.mirror, &MirrorOptions::default()).map_err(CliError::new)?;
+    let is_of_stage = |topic: &TopicStatus| {
+        !topic.phase.is_writable() || selection.decide_topic(&topic.name, false) == TopicDecision::Copied
+    };
+    let has_moved_earlier = status.findings().iter().any(MirrorFinding::is_moved_earlier);
+    if status.topics.is_empty() || status.topics.iter().any(is_of_stage) || has_moved_earlier {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "{outcome}, because --topics matches none of this mirror's topics\n  `highwater mirror create {} --topics NAMES` \
+         selects others",
+        status.name
     )))
 }
 

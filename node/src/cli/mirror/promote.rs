@@ -10,13 +10,12 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::ReportBackoff;
-use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
+use highwater_core::metadata::{Mirror, MirrorPhase};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion::PROMOTION_IDLE_TIMEOUT;
-use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use highwater_mirror::status::{MirrorStatus, PartitionStatus};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -246,25 +245,7 @@ fn check_retry(
             if is_whole_mirror { "name topics to check only those" } else { "resolve the differences above" };
         return Err(CliError::new(format!("nothing new is promoted, and the clusters differ\n  {advice}")));
     }
-    if is_whole_mirror && is_stage_empty(status)? {
-        return Err(CliError::new(format!(
-            "nothing new is promoted, because --topics matches none of this mirror's topics\n  `highwater mirror create \
-             {} --topics NAMES` selects others; to check an earlier stage, name its topics",
-            status.name
-        )));
-    }
-    Ok(())
-}
-
-/// Whether all of a mirror's topics stem from an earlier `--topics`, as after a mistyped stage.
-fn is_stage_empty(status: &MirrorStatus) -> Result<bool, CliError> {
-    // An excluded topic still belongs to its stage.
-    let selection =
-        MirrorSelection::compile(&status.mirror, &MirrorOptions::default()).map_err(CliError::new)?;
-    let is_selected = |name: &str| selection.decide_topic(name, false) == TopicDecision::Copied;
-    Ok(!status.topics.is_empty()
-        && !status.topics.iter().any(|topic| is_selected(&topic.name))
-        && !status.findings().iter().any(MirrorFinding::is_moved_earlier))
+    if is_whole_mirror { findings::check_stage_has_topics(status, "nothing new is promoted") } else { Ok(()) }
 }
 
 /// Fails if a decision has come up during the promotion, or if it has added topics while earlier ones differ.

@@ -164,7 +164,7 @@ fn promoting_a_mistyped_stage_fails() {
         start_stage(old, new, "orders");
         new.run_ok("mirror promote old");
         new.run_ok("mirror create old --topics refnds");
-        for command in ["mirror promote old --dry-run", "mirror promote old"] {
+        for command in ["mirror create old --wait", "mirror promote old --dry-run", "mirror promote old"] {
             let output = new.assert_output(command, 1, "--topics matches none of this mirror's topics");
             assert!(!output.contains("producers can write"), "{output}");
         }
