@@ -79,6 +79,10 @@ pub(crate) const STANDBY_SUSPENDED: &str = "while it is writable here, even if i
 /// The start of the finding for a selected topic that is writable or paused on a standby.
 pub(crate) const STANDBY_NOT_COPYING: &str = "this standby is not copying it";
 
+/// The start of the finding for an administrator's grant that only the source has revoked.
+pub(crate) const REVOKED_ADMINISTRATOR: &str =
+    "The source has removed this ACL, and its user still administers this cluster";
+
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
 
@@ -179,6 +183,11 @@ impl MirrorFinding {
     /// Whether this finding says that the source denies all writes to its topics.
     pub fn is_source_fenced(&self) -> bool {
         self.text.starts_with(SOURCE_FENCED)
+    }
+
+    /// Whether this finding names an administrator whom only the source has revoked.
+    pub fn is_revoked_administrator(&self) -> bool {
+        self.text.starts_with(REVOKED_ADMINISTRATOR)
     }
 
     /// Whether this finding names a copied ACL that blocks a producer in the target.

@@ -9,7 +9,7 @@ use super::acl_access::removal_command;
 use super::acl_overlap::enclosing;
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding, REVOKED_ADMINISTRATOR};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use highwater_core::security::{Acl, Authorizer, Operation, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
@@ -64,8 +64,8 @@ impl SyncDraft<'_> {
             ""
         };
         let sentence = format!(
-            "The source has removed this ACL, and its user still administers this cluster: {grant}. {prerequisite}`{}` ends it here. \
-             To keep it, run `highwater mirror create {} --exclude-acls USER`, or delete the mirror.",
+            "{REVOKED_ADMINISTRATOR}: {grant}. {prerequisite}`{}` ends it here. \
+             To keep it, run `highwater mirror create {} --exclude-acls USER`.",
             removal_command(grant),
             self.name
         );

@@ -50,7 +50,7 @@ pub(in crate::cli) struct DeleteArgs {
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
     /// Delete the mirror even if groups still consume at the source, writable topics have uncopied records there, the
-    /// source cannot be read after a promotion, or --delete-topics would delete topics that consumers are reading or records
+    /// source has revoked an administrator or cannot be read after a promotion, or --delete-topics would delete topics that consumers are reading or records
     /// that the source no longer has
     #[arg(long)]
     force: bool,
@@ -291,6 +291,7 @@ fn check_losses(
         reasons.extend(group_reasons(status)?);
         reasons.extend(late_records_reason(status));
         reasons.extend(not_compared_reason(status));
+        reasons.extend(revoked_administrators_reason(status));
         if is_last_mirror {
             reasons.extend(earlier_stages_reason(status));
         }
@@ -336,6 +337,14 @@ fn late_records_reason(status: &MirrorStatus) -> Option<String> {
         format_name_list(&late),
         status.name
     ))
+}
+
+/// Names the administrators whom the source has revoked since the promotion. Nothing reports them after the deletion.
+fn revoked_administrators_reason(status: &MirrorStatus) -> Option<String> {
+    let mut findings = status.findings();
+    findings.retain(MirrorFinding::is_revoked_administrator);
+    let causes = format_findings(&findings, |verdict| verdict == FindingVerdict::Differs);
+    (!causes.is_empty()).then(|| causes.join("\n  "))
 }
 
 /// Names the topics of earlier stages that lack records of the source. Nothing reports them once the source has no mirror.

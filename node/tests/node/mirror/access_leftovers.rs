@@ -104,3 +104,17 @@ fn an_exclusion_does_not_hide_a_trials_group_setting() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn a_mirror_is_not_deleted_while_a_revoked_administrator_stays() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        let revoke = "acl remove --user eve --operation alter --cluster";
+        old.run_ok(revoke);
+        new.assert_output("mirror delete old", 1, "its user still administers this cluster");
+        new.run_ok(revoke);
+        new.run_ok("mirror delete old");
+    });
+}
