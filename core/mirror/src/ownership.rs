@@ -361,7 +361,7 @@ impl TargetTopics {
     }
 
     /// Whether the target has topics of its own, whose applications may use any subject that names no topic.
-    fn may_have_own_applications(&self) -> bool {
+    pub(crate) fn may_have_own_applications(&self) -> bool {
         self.names(TopicOrigin::Unrelated).next().is_some() && !self.is_declared_standby()
     }
 

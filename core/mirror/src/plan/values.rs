@@ -244,7 +244,11 @@ impl SyncDraft<'_> {
             return self.record_copied_value(key, source_value.filter(|_| should_follow), copied);
         }
         let difference = describe_difference(key, target_value.as_ref(), source_value);
-        let may_be_in_use = topics.serves_other_source() || (self.is_add_only && !topics.is_restarting());
+        let has_forgotten_stage =
+            topics.forgotten_promotions().next().is_some() && !topics.is_declared_standby();
+        let may_be_in_use = topics.serves_other_source()
+            || has_forgotten_stage
+            || (self.is_add_only && !topics.is_restarting());
         let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
             if self.may_have_trial_values(topics) {
                 let sentence = format!(
@@ -293,13 +297,18 @@ impl SyncDraft<'_> {
     /// Describes how the source's new value of a quota or setting could disturb the clients of another stage.
     fn risk_of_new_value(
         &self,
-        (owner, name): &ValueKey,
+        key @ (owner, name): &ValueKey,
         may_be_in_use: bool,
         topics: &TargetTopics,
     ) -> Option<&'static str> {
         match owner {
             _ if self.is_excluded_by_other_stage(name, topics) => {
                 Some("Another stage has it in --exclude-settings")
+            }
+            ValueOwner::Clients(entity)
+                if self.current_value(key).is_none() && may_throttle_own_clients(entity, topics) =>
+            {
+                Some("A new quota could throttle the clients of this cluster's own topics")
             }
             _ if !may_be_in_use => None,
             ValueOwner::Clients(_) => {
@@ -398,6 +407,13 @@ impl SyncDraft<'_> {
         }
         Ok(plan.records)
     }
+}
+
+/// Whether a new quota of `entity` may affect the clients of topics that did not come from the source. A default quota
+/// applies to all of them. While nothing is being copied, the operator may also have named the wrong topics or cluster.
+fn may_throttle_own_clients(entity: &QuotaEntity, topics: &TargetTopics) -> bool {
+    let is_default = entity.0.iter().all(|(_, name)| name.is_none());
+    topics.may_have_own_applications() && (is_default || !topics.is_copying())
 }
 
 /// Returns the target's value of a quota or group setting.

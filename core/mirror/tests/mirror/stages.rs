@@ -307,6 +307,15 @@ fn a_trials_quota_needs_a_decision_in_an_attempt_without_acls() {
 }
 
 #[test]
+fn a_new_quota_is_withheld_while_a_promoted_topic_of_a_forgotten_source_exists() {
+    let mut fixture = completed_stage(&[]);
+    forget(&mut fixture);
+    let findings = follow_quota(&mut fixture, CLUSTER, Some(10.0));
+    assert!(findings.contains("A new quota could throttle"), "{findings}");
+    assert_eq!(fixture.image.quotas().count(), 0);
+}
+
+#[test]
 fn a_copied_quota_follows_the_source_after_forget() {
     let mut fixture = first_stage(&[]);
     follow_quota(&mut fixture, CLUSTER, Some(10.0));
