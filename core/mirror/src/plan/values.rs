@@ -60,9 +60,10 @@ impl SyncDraft<'_> {
                 break;
             }
             if !is_read || self.options.excluded_settings.contains(&key.1) {
-                let is_confirmed = |it: &&CopiedValue| source_values.get(key) == Some(&it.value);
-                let unconfirmed = copied.get(key).filter(|it| !is_confirmed(it));
-                self.findings.extend(unconfirmed.and_then(|it| self.trial_value_finding(key, it, topics)));
+                let source_value = source_values.get(key);
+                self.findings.extend(
+                    copied.get(key).and_then(|it| self.left_out_finding(key, it, source_value, topics)),
+                );
                 continue;
             }
             let target_value = self.current_value(key);
@@ -108,19 +109,24 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Requires a decision about a value that a trial has copied, and that this mirror neither follows nor finds at the source.
-    fn trial_value_finding(
+    /// Requires a decision about a copied value that is still in effect, although the mirror now leaves it out.
+    fn left_out_finding(
         &self,
         key: &ValueKey,
         copied: &CopiedValue,
+        source_value: Option<&String>,
         topics: &TargetTopics,
     ) -> Option<MirrorFinding> {
-        let is_left_by_trial = self.inherited_rules.contains(&copied.rule) && !topics.has_topic_in_use();
         let is_in_effect = self.current_value(key).as_ref() == Some(&copied.value);
-        (is_left_by_trial && is_in_effect).then(|| {
+        // A standby cannot accept a difference, so an exclusion is its way to keep a value.
+        let is_kept_by_standby = topics.is_declared_standby()
+            && (!self.inherited_rules.contains(&copied.rule) || source_value == Some(&copied.value));
+        let is_unread_quota = matches!(key.0, ValueOwner::Clients(_)) && !self.mirror.should_copy_rules;
+        let is_left_out = is_unread_quota || self.options.excluded_settings.contains(&key.1);
+        (is_left_out && is_in_effect && !is_kept_by_standby && !topics.has_topic_in_use()).then(|| {
             let sentence = format!(
-                "{} is {} here. An earlier mirror copied it, this one leaves it out, and the source may have changed it. \
-                 To remove it, run `{}` here.",
+                "{} is {} here. It was copied before the mirror left it out, and no longer follows the source. To remove \
+                 it, run `{}` here.",
                 describe_key(key),
                 copied.value,
                 alter_command(key, None)

@@ -118,3 +118,14 @@ fn a_mirror_is_not_deleted_while_a_revoked_administrator_stays() {
         new.run_ok("mirror delete old");
     });
 }
+
+#[test]
+fn a_copied_group_setting_needs_a_decision_once_the_same_mirror_excludes_it() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        old.run_ok(&format!("group alter workers --config {LIMIT}=2"));
+        new.mirror(old);
+        new.run_ok(&format!("mirror create old --exclude-settings {LIMIT}"));
+        new.assert_output("mirror promote old", 1, "It was copied before the mirror left it out");
+    });
+}

@@ -83,10 +83,19 @@ impl ValueModel {
         }
     }
 
+    const fn is_excluded(&self, mode: CopyMode) -> bool {
+        matches!((mode, &self.key), (CopyMode::Excluding, ValueKey::GroupSetting(_)))
+    }
+
+    /// Returns the copied value if it is still in effect although the mirror excludes it.
+    fn left_out_copy(&self, mode: CopyMode) -> Option<u32> {
+        self.copied.filter(|copied| self.is_excluded(mode) && self.target == Some(*copied))
+    }
+
     /// Applies one comparison of the clusters to the model. Returns the verdict and explanation that the mirror
     /// must report, if the values still differ.
     fn synchronize(&mut self, mode: CopyMode) -> Option<(FindingVerdict, &'static str)> {
-        if mode == CopyMode::Excluding && matches!(self.key, ValueKey::GroupSetting(_)) {
+        if self.is_excluded(mode) {
             return None;
         }
         if self.source.is_none() && self.copied.is_none() {
@@ -197,7 +206,10 @@ async fn change_at_random(
 async fn verify(session: &mut OperatorSession, values: &mut [ValueModel], mode: CopyMode) -> Checked {
     session.findings.resolve_all();
     for model in values.iter_mut() {
-        if let Some((verdict, explanation)) = model.synchronize(mode) {
+        if let Some(value) = model.left_out_copy(mode) {
+            let subject = model.key.description();
+            session.findings.expect(Note, format!("{subject} is {value} here. It was copied before"));
+        } else if let Some((verdict, explanation)) = model.synchronize(mode) {
             let [here, at_source] =
                 [model.target, model.source].map(|it| it.map_or("not set".to_owned(), |it| it.to_string()));
             let subject = model.key.description();
