@@ -112,7 +112,7 @@ impl<'a> SavedSettings<'a> {
             let is_retention = following.iter().all(|name| name.starts_with("retention."));
             let alternative = if is_retention { "--keep-longer or " } else { "" };
             format!(
-                "repeat `mirror create` with {alternative}--exclude-settings {}, and ",
+                "repeat `mirror create` with {alternative}--exclude-settings {} (for all its topics), and ",
                 following.join(",")
             )
         };

@@ -1,5 +1,6 @@
 //! Plans the `mirror create` and `mirror delete` commands.
 
+use super::values::describe_value;
 use super::{
     MirrorPlanResult, NAME_BYTES_MAX, check_options_supported, find_mirror, format_name_list, history,
     mirror_record, mirrored_topics, topic_record,
@@ -209,7 +210,7 @@ pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     notes
 }
 
-/// Names the ACLs that a mirror has copied, and counts its quotas and group settings, if it has promoted nothing. They
+/// Names the ACLs that a mirror has copied, and its quotas and group settings, if it has promoted nothing. They
 /// outlive an abandoned attempt.
 fn remaining_copies_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let mirrors = image.mirrors();
@@ -217,12 +218,11 @@ fn remaining_copies_notes(image: &MetadataImage, name: &str) -> Vec<String> {
         return Vec::new();
     }
     let mut acls = Vec::new();
-    let mut value_count = 0;
+    let mut values = Vec::new();
     for rule in mirrors.rules_of(name) {
         match rule {
             CopiedRule::Acl(acl) if image.security().acls.contains(acl) => acls.push(acl.to_string()),
-            CopiedRule::Value(..) | CopiedRule::Quota(..) => value_count += 1,
-            _ => {}
+            _ => values.extend(history::value_key(rule).map(|(owner, name)| describe_value(&owner, name))),
         }
     }
     let acls_note = (!acls.is_empty()).then(|| {
@@ -233,7 +233,13 @@ fn remaining_copies_notes(image: &MetadataImage, name: &str) -> Vec<String> {
         )
     });
     let values_note =
-        (value_count > 0).then(|| format!("Copied quotas and group settings stay here: {value_count}."));
+        (!values.is_empty()).then(|| {
+        format!(
+            "These copied quotas and group settings stay here until `kafka-configs.sh` or `highwater group alter` removes \
+             them: {}.",
+            format_name_list(&values)
+        )
+    });
     acls_note.into_iter().chain(values_note).collect()
 }
 

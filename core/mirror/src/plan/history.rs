@@ -2,7 +2,7 @@
 //! cluster inherit it.
 
 use super::follow::{RECORDS_MAX, SyncDraft};
-use super::values::current_value;
+use super::values::{current_value, describe_value};
 use super::{MirrorPlanResult, format_name_list};
 use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding, SCHEMAS_MISSING};
@@ -97,12 +97,16 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             {
                 report(
                     "Quotas and group settings that stay in the history, so that a mirror can update them",
-                    name.clone(),
+                    describe_value(owner, name),
                 );
                 continue;
             }
-            CopiedRule::Value(_, name, _) | CopiedRule::Quota(_, name) => {
-                report("Quotas and group settings that become this cluster's own", name.clone());
+            CopiedRule::Value(..) | CopiedRule::Quota(..) => {
+                let (owner, name) = value_key(rule).expect("both variants have a key");
+                report(
+                    "Quotas and group settings that become this cluster's own",
+                    describe_value(&owner, name),
+                );
             }
             CopiedRule::WithheldBlock(acl) | CopiedRule::AppliedBlock(acl) => {
                 report("Denials and revoked grants that then count as the source's policy", acl.to_string());
@@ -399,7 +403,7 @@ pub(super) fn inherited_rules(
 }
 
 /// Returns the owner and name of the quota or group setting that `rule` records, if any.
-fn value_key(rule: &CopiedRule) -> Option<(ValueOwner, &str)> {
+pub(super) fn value_key(rule: &CopiedRule) -> Option<(ValueOwner, &str)> {
     match rule {
         CopiedRule::Value(owner, name, _) => Some((owner.clone(), name)),
         CopiedRule::Quota(entity, name) => Some((ValueOwner::Clients(entity.clone()), name)),

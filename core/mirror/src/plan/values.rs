@@ -502,13 +502,19 @@ fn alter_command((owner, name): &ValueKey, value: Option<&String>) -> String {
 }
 
 fn describe_key((owner, name): &ValueKey) -> String {
+    let kind = if matches!(owner, ValueOwner::Group(_)) { "setting" } else { "quota" };
+    format!("The {kind} {}", describe_value(owner, name))
+}
+
+/// Names a quota or group setting together with its owner.
+pub(super) fn describe_value(owner: &ValueOwner, name: &str) -> String {
     match owner {
-        ValueOwner::Group(group) => format!("The setting {name} of the group {group}"),
+        ValueOwner::Group(group) => format!("{name} of the group {group}"),
         ValueOwner::Clients(entity) => {
             let part = |(kind, name): &(String, Option<String>)| {
                 format!("{kind} {}", name.as_deref().unwrap_or("(default)"))
             };
-            format!("The quota {name} of {}", Vec::from_iter(entity.0.iter().map(part)).join(" and "))
+            format!("{name} of {}", Vec::from_iter(entity.0.iter().map(part)).join(" and "))
         }
     }
 }

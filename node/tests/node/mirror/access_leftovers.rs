@@ -124,7 +124,7 @@ fn a_copied_group_setting_needs_a_decision_once_the_same_mirror_excludes_it() {
     with_pair(start_with_acls, |old, new| {
         create_topics(old);
         old.run_ok(&format!("group alter workers --config {LIMIT}=2"));
-        new.mirror(old);
+        assert!(new.mirror(old).contains("limit of the group workers from the default to 2"));
         new.run_ok(&format!("mirror create old --exclude-settings {LIMIT}"));
         new.assert_output("mirror promote old", 1, "It was copied before the mirror left it out");
     });

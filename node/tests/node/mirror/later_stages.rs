@@ -301,7 +301,7 @@ fn the_deletion_of_an_abandoned_attempt_names_its_grants() {
             0,
             "stay here until `highwater acl remove`",
         );
-        assert!(notes.contains("User:eve") && notes.contains("group settings stay here: 1"), "{notes}");
+        assert!(notes.contains("User:eve") && notes.contains("limit of the group workers"), "{notes}");
     });
 }
 

@@ -73,7 +73,7 @@ fn a_saved_setting_needs_a_decision_even_if_the_next_mirror_copies_it() {
         new.mirror(old);
         // The new copy has got this setting back, so it follows the source again.
         old.run_ok("topic alter orders --config segment.ms=70000");
-        let refusal = new.assert_output("mirror promote old", 1, "--exclude-settings max.message.bytes, and");
+        let refusal = new.assert_output("mirror promote old", 1, "--exclude-settings max.message.bytes (for");
         assert!(
             refusal.contains("topic alter orders --config max.message.bytes=9000000")
                 && !refusal.contains("segment"),
