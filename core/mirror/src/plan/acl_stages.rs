@@ -3,7 +3,7 @@
 use super::acl_access::AccessComparison;
 use super::acl_narrowing::is_administrative;
 use super::acl_overlap::{enclosing, may_share_requests, narrower_by_name, shares_user};
-use super::acls::narrow_to_topic;
+use super::acls::{is_fence, narrow_to_topic};
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
@@ -347,6 +347,21 @@ impl SyncDraft<'_> {
                 let rule = CopiedRule::Acl(acl.clone());
                 self.copied_rules.remove(&rule);
                 self.records.push(self.rule_record(rule, false));
+            }
+        }
+    }
+
+    /// Plans to record the inherited denials that are in effect as this mirror's own. A missing inherited denial counts
+    /// as new, which would undo an operator's later deletion.
+    pub(super) fn adopt_inherited_denials(&mut self, source_acls: &SortedSet<Acl>) {
+        let own = SortedSet::from_iter(self.image().mirrors().rules_of(self.name).cloned());
+        for acl in source_acls.iter().filter(|acl| acl.permission == Permission::Deny) {
+            if self.mirror.is_paused || self.is_full() {
+                break;
+            }
+            let rule = CopiedRule::Acl(acl.clone());
+            if self.inherited_rules.contains(&rule) && !own.contains(&rule) && !is_fence(acl) {
+                self.records.push(self.rule_record(rule, true));
             }
         }
     }

@@ -154,6 +154,7 @@ impl SyncDraft<'_> {
     ) {
         let image = self.image().clone();
         self.forget_deleted_denials(source_acls, topics);
+        self.adopt_inherited_denials(source_acls);
         let guard = AclGuard::new(self, source_acls, excluded, topics);
         let access = AccessComparison::new(self, source_acls, excluded, topics);
         let all_source_acls = source_acls;

@@ -129,3 +129,17 @@ fn a_copied_group_setting_needs_a_decision_once_the_same_mirror_excludes_it() {
         new.assert_output("mirror promote old", 1, "It was copied before the mirror left it out");
     });
 }
+
+#[test]
+fn an_inherited_denial_stays_deleted() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        let denial = "--user bob --operation read --topic refunds";
+        old.run_ok(&format!("acl deny {denial}"));
+        complete_stage(old, new, "orders");
+        start_stage(old, new, "refunds");
+        new.run_ok(&format!("acl remove --permission deny {denial}"));
+        new.assert_output("mirror verify old", 0, "This ACL was deleted here: deny read");
+        assert!(!new.run_ok("acl list").contains("bob"));
+    });
+}
