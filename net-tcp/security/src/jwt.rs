@@ -4,8 +4,8 @@
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use highwater_core::security::quoted;
 use highwater_core::security::sasl::SigningKeyId;
-use jsonwebtoken::{Algorithm, DecodingKey};
 use p521::ecdsa::signature::Verifier;
+use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -61,7 +61,9 @@ impl fmt::Display for TokenError {
 }
 
 enum KeyMaterial {
-    Ring(DecodingKey),
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    /// A point on P-256, P-384 or Ed25519. The curve determines the algorithm.
+    Curve(UnparsedPublicKey<Vec<u8>>),
     P521(p521::ecdsa::VerifyingKey),
 }
 
@@ -92,18 +94,19 @@ impl JsonWebKey {
         let point = |bytes| {
             Some([&[4][..], &left_pad(&number("x")?, bytes)?, &left_pad(&number("y")?, bytes)?].concat())
         };
+        let curve = |algorithm, key| KeyMaterial::Curve(UnparsedPublicKey::new(algorithm, key));
         let (algorithms, material): (&'static [&str], _) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
             ("RSA", _) => (
                 &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
-                KeyMaterial::Ring(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)),
+                KeyMaterial::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
             ),
-            ("EC", Some("P-256")) => (&["ES256"], KeyMaterial::Ring(DecodingKey::from_ec_der(&point(32)?))),
-            ("EC", Some("P-384")) => (&["ES384"], KeyMaterial::Ring(DecodingKey::from_ec_der(&point(48)?))),
+            ("EC", Some("P-256")) => (&["ES256"], curve(&signature::ECDSA_P256_SHA256_FIXED, point(32)?)),
+            ("EC", Some("P-384")) => (&["ES384"], curve(&signature::ECDSA_P384_SHA384_FIXED, point(48)?)),
             ("EC", Some("P-521")) => {
                 (&["ES512"], KeyMaterial::P521(p521::ecdsa::VerifyingKey::from_sec1_bytes(&point(66)?).ok()?))
             }
             ("OKP", Some("Ed25519")) => {
-                (&["EdDSA"], KeyMaterial::Ring(DecodingKey::from_ed_der(&left_pad(&number("x")?, 32)?)))
+                (&["EdDSA"], curve(&signature::ED25519, left_pad(&number("x")?, 32)?))
             }
             _ => return None,
         };
@@ -114,14 +117,28 @@ impl JsonWebKey {
     }
 
     fn has_signed(&self, algorithm: &str, message: &str, signature: &str) -> bool {
+        let Some(signature) = decode(signature) else { return false };
+        let message = message.as_bytes();
         match &self.material {
-            KeyMaterial::Ring(key) => algorithm.parse::<Algorithm>().is_ok_and(|algorithm| {
-                jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
-            }),
-            KeyMaterial::P521(key) => decode(signature)
-                .and_then(|bytes| p521::ecdsa::Signature::from_slice(&bytes).ok())
-                .is_some_and(|signature| key.verify(message.as_bytes(), &signature).is_ok()),
+            KeyMaterial::Rsa(key) => rsa_parameters(algorithm)
+                .is_some_and(|parameters| key.verify(parameters, message, &signature).is_ok()),
+            KeyMaterial::Curve(key) => key.verify(message, &signature).is_ok(),
+            KeyMaterial::P521(key) => p521::ecdsa::Signature::from_slice(&signature)
+                .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
         }
+    }
+}
+
+/// Returns the padding and digest of an RSA `alg` header value (RFC 7518, 3.3 and 3.5).
+fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
+    match algorithm {
+        "RS256" => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
+        "RS384" => Some(&signature::RSA_PKCS1_2048_8192_SHA384),
+        "RS512" => Some(&signature::RSA_PKCS1_2048_8192_SHA512),
+        "PS256" => Some(&signature::RSA_PSS_2048_8192_SHA256),
+        "PS384" => Some(&signature::RSA_PSS_2048_8192_SHA384),
+        "PS512" => Some(&signature::RSA_PSS_2048_8192_SHA512),
+        _ => None,
     }
 }
 

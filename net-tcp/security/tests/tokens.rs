@@ -8,6 +8,10 @@ use highwater_core::time::Timestamp;
 use highwater_security::JwksValidator;
 use p521::ecdsa::signature::Signer;
 use p521::ecdsa::{Signature, SigningKey};
+use ring::rand::SystemRandom;
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair,
+};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -36,6 +40,46 @@ fn modulus_may_have_a_sign_byte_and_padding() {
     let modulus = BASE64.decode(keys["keys"][0]["n"].as_str().unwrap()).unwrap();
     keys["keys"][0]["n"] = BASE64_URL_SAFE.encode([&[0], &modulus[..]].concat()).into();
     assert_eq!(validate_user(&keys, TOKEN).as_deref(), Ok("ada"));
+}
+
+#[test]
+fn each_rsa_algorithm_verifies_only_its_own_signature() {
+    let keys: Value = serde_json::from_str(KEYS).unwrap();
+    let tokens = Vec::from_iter(include_str!("files/rsa-tokens.txt").lines());
+    let users = Vec::from_iter(tokens.iter().map(|token| validate_user(&keys, token).unwrap()));
+    assert_eq!(users, ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"]);
+
+    let (_, other_signature) = TOKEN.rsplit_once('.').unwrap();
+    for token in tokens {
+        let (message, _) = token.rsplit_once('.').unwrap();
+        let error = validate_user(&keys, &format!("{message}.{other_signature}")).unwrap_err();
+        assert_eq!(error, "the token's signature is wrong");
+    }
+}
+
+#[test]
+fn es256_and_es384_verify_only_their_own_signatures() {
+    let random = SystemRandom::new();
+    for (name, curve, algorithm) in [
+        ("ES256", "P-256", &ECDSA_P256_SHA256_FIXED_SIGNING),
+        ("ES384", "P-384", &ECDSA_P384_SHA384_FIXED_SIGNING),
+    ] {
+        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
+        let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).unwrap();
+        let point = &key.public_key().as_ref()[1..];
+        let (x, y) = point.split_at(point.len() / 2);
+        let keys =
+            json!({ "keys": [{ "kty": "EC", "crv": curve, "x": BASE64.encode(x), "y": BASE64.encode(y) }] });
+        let message = [json!({ "alg": name }), json!({ "sub": "ada", "aud": "kafka", "exp": 5000 })]
+            .map(|part| BASE64.encode(part.to_string()))
+            .join(".");
+        let validate = |signed: &str| {
+            let signature = key.sign(&random, signed.as_bytes()).unwrap();
+            validate_user(&keys, &format!("{message}.{}", BASE64.encode(signature)))
+        };
+        assert_eq!(validate(&message).as_deref(), Ok("ada"));
+        assert_eq!(validate("another message").unwrap_err(), "the token's signature is wrong");
+    }
 }
 
 #[test]

@@ -26,4 +26,13 @@ modulus=$(openssl rsa -in leaf.key -noout -modulus | cut -d= -f2 | basenc --base
 echo "{\"keys\": [{\"kty\": \"RSA\", \"kid\": \"1\", \"e\": \"AQAB\", \"n\": \"$modulus\"}]}" >jwks.json
 signed=$(printf '{"alg":"RS256","kid":"1"}' | base64url).$(printf '{"sub":"ada","iss":"us","aud":"kafka","nbf":1000,"exp":5000000000}' | base64url)
 echo "$signed.$(printf %s "$signed" | openssl dgst -sha256 -sign leaf.key | base64url)" >token.jwt
+# Signs one token with each RSA algorithm. The salt of a PSS signature is as long as its digest (RFC 7518, 3.5).
+for algorithm in RS256 RS384 RS512 PS256 PS384 PS512; do
+  case $algorithm in
+    RS*) padding='-sigopt rsa_padding_mode:pkcs1' ;;
+    PS*) padding='-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest' ;;
+  esac
+  signed=$(printf '{"alg":"%s"}' $algorithm | base64url).$(printf '{"sub":"%s","aud":"kafka","exp":5000}' $algorithm | base64url)
+  echo "$signed.$(printf %s "$signed" | openssl dgst "-sha${algorithm#??}" $padding -sign leaf.key | base64url)"
+done >rsa-tokens.txt
 rm ./*.key middle.pem leaf.pem
