@@ -1,8 +1,8 @@
 # syntax=docker/dockerfile:1
 # docker build -f deploy/Dockerfile -t highwater .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100.1-slim-bookworm AS build
 # Use the image's toolchain, so that rust-toolchain.toml does not install another.
-ENV RUSTUP_TOOLCHAIN=1.95.0
+ENV RUSTUP_TOOLCHAIN=1.100.1
 # deploy/notices needs Python.
 RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /src

@@ -35,7 +35,7 @@ pub enum ControlTarget {
 
 /// Encodes the arguments or the result of an operation.
 pub fn encode(payload: &impl Serialize) -> Bytes {
-    postcard::to_extend(payload, Vec::new()).expect("control payloads always serialize").into()
+    postcard::serialize_with_flavor(payload, Vec::new()).expect("control payloads always serialize").into()
 }
 
 /// Decodes the arguments or the result of an operation. Returns `None` if they are malformed.

@@ -43,7 +43,7 @@ impl BusyPollPermits {
 
     fn try_acquire(self: &Arc<Self>) -> Option<BusyPollPermit> {
         let increment = |in_use| (in_use < self.max).then_some(in_use + 1);
-        self.in_use.fetch_update(Relaxed, Relaxed, increment).ok()?;
+        self.in_use.try_update(Relaxed, Relaxed, increment).ok()?;
         Some(BusyPollPermit(self.clone()))
     }
 }

@@ -404,7 +404,9 @@ pub enum GroupCommitOutcome {
 
 /// Encodes a message as the version byte followed by postcard data.
 pub fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_extend(message, vec![VERSION]).expect("postcard can encode every mirror message").into()
+    postcard::serialize_with_flavor(message, vec![VERSION])
+        .expect("postcard can encode every mirror message")
+        .into()
 }
 
 /// Decodes a mirror message that [`encode`] produced. Returns `None` if the bytes are malformed, have another

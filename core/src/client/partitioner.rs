@@ -11,15 +11,14 @@ pub(crate) fn murmur2(data: &[u8]) -> i32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
     let mut h = SEED ^ data.len() as u32;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut k = u32::from_le_bytes(word.try_into().expect("chunks_exact gives four bytes"));
+    let (words, rest) = data.as_chunks();
+    for word in words {
+        let mut k = u32::from_le_bytes(*word);
         k = k.wrapping_mul(M);
         k ^= k >> 24;
         k = k.wrapping_mul(M);
         h = h.wrapping_mul(M) ^ k;
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         for (i, byte) in rest.iter().enumerate() {
             h ^= u32::from(*byte) << (8 * i);

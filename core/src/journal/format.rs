@@ -126,7 +126,7 @@ impl<'a> JournalEntry<'a> {
 
     pub(super) fn encode(&self, sequence: u64, out: &mut Vec<u8>) {
         let header = (sequence, self.partition, self.directory, self.start, self.bytes.len());
-        *out = postcard::to_extend(&header, std::mem::take(out)).expect("numbers and strings always encode");
+        postcard::to_extend(&header, out).expect("numbers and strings always encode");
         out.put_slice(self.bytes);
     }
 
@@ -165,7 +165,7 @@ impl JournalState {
 
     /// Encodes the state with a checksum. The data directory's format number is its version.
     pub fn encode(&self) -> Vec<u8> {
-        let body = postcard::to_allocvec(self).expect("maps and numbers always encode");
+        let body = postcard::to_vec(self).expect("maps and numbers always encode");
         [&crc32c(&body).to_be_bytes()[..], &body].concat()
     }
 

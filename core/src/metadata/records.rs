@@ -279,7 +279,8 @@ pub enum RecordError {
 impl Record {
     /// Encodes the record for storage in the metadata log.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![VERSION]).expect("records have nothing that postcard cannot write")
+        postcard::serialize_with_flavor(self, vec![VERSION])
+            .expect("records have nothing that postcard cannot write")
     }
 
     /// Decodes a record from the metadata log. Accepts the current format version and all earlier ones.

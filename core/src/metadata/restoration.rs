@@ -192,9 +192,7 @@ pub struct RestoredPartition {
 impl RestoreTargetSummary {
     /// Encodes this summary of a restore's target cluster, which the controller sends to `highwater restore`.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(&(self, self.checks_protection))
-            .expect("postcard can encode every field")
-            .into()
+        postcard::to_vec(&(self, self.checks_protection)).expect("postcard can encode every field").into()
     }
 
     /// Decodes the output of [`RestoreTargetSummary::encode`]. Returns `None` if the bytes are malformed.
@@ -217,7 +215,7 @@ fn take_extension<T: Default + serde::de::DeserializeOwned>(bytes: &mut &[u8]) -
 impl RestorePayload {
     /// Encodes this payload of a restore request, followed by its `conditions` and `protection`.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(&(self, &self.conditions, &self.protection))
+        postcard::to_vec(&(self, &self.conditions, &self.protection))
             .expect("postcard can encode every field")
             .into()
     }

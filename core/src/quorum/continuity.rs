@@ -166,7 +166,7 @@ impl Quorum {
             committed: self.committed_point(),
             fetched: self.log.lineage.point_at(request.offset),
         };
-        let payload = postcard::to_allocvec(&history).expect("postcard can encode every history").into();
+        let payload = postcard::to_vec(&history).expect("postcard can encode every history").into();
         self.send_or_defer(QuorumEffect::SendFetch { to, request, payload }, out);
     }
 

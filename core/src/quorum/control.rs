@@ -80,11 +80,11 @@ impl ControlRecord {
 
     fn encode_value(&self) -> Vec<u8> {
         let value = match self {
-            Self::LeaderChange(change) => postcard::to_allocvec(change),
-            Self::Voters(voters) => postcard::to_allocvec(voters),
-            Self::SnapshotHeader(header) => postcard::to_allocvec(header),
+            Self::LeaderChange(change) => postcard::to_vec(change),
+            Self::Voters(voters) => postcard::to_vec(voters),
+            Self::SnapshotHeader(header) => postcard::to_vec(header),
             Self::SnapshotFooter => Ok(Vec::new()),
-            Self::Lineage(lineage) => postcard::to_allocvec(lineage),
+            Self::Lineage(lineage) => postcard::to_vec(lineage),
         };
         value.expect("postcard can encode every control record")
     }

@@ -207,7 +207,7 @@ impl QuorumMessage {
 
     /// Encodes the message for the wire.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("postcard can encode every message")
+        postcard::to_vec(self).expect("postcard can encode every message")
     }
 
     /// Decodes a message. Returns `None` if the bytes are malformed or have trailing data.

@@ -188,7 +188,7 @@ fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, Malformed
 impl ReplicaFetch {
     /// Encodes the fetch request with postcard.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("numbers and lists in memory always serialize")
+        postcard::to_vec(self).expect("numbers and lists in memory always serialize")
     }
 
     /// Decodes a follower's fetch request. Fails if the version is unknown, or if the request is malformed or
@@ -205,7 +205,7 @@ impl ReplicaFetch {
 impl ReplicaFetchReply {
     /// Encodes the fetch reply with postcard.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("numbers and lists in memory always serialize")
+        postcard::to_vec(self).expect("numbers and lists in memory always serialize")
     }
 
     /// Decodes a fetch reply. Fails if the version is unknown or the bytes are malformed.

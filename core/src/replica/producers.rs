@@ -522,9 +522,10 @@ impl Producers {
     pub fn snapshot(&self, end: Offset) -> Vec<u8> {
         let producers = self.producers.iter().map(|(id, producer)| (*id, producer.clone())).collect();
         let version = if self.is_promoted { SNAPSHOT_VERSION_PROMOTED } else { SNAPSHOT_VERSION };
-        let mut bytes = postcard::to_extend(&ProducerStateSnapshot { end, producers }, vec![version]);
+        let mut bytes =
+            postcard::serialize_with_flavor(&ProducerStateSnapshot { end, producers }, vec![version]);
         if !self.markers.is_empty() {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&self.markers, bytes));
+            bytes = bytes.and_then(|bytes| postcard::serialize_with_flavor(&self.markers, bytes));
         }
         bytes.expect("numbers and lists in memory always serialize")
     }

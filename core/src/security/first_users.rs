@@ -7,6 +7,7 @@ use super::scram::{self, Hash, ITERATIONS, SALT_BYTES, ScramCredential, UserName
 use super::{is_placeholder, jaas};
 use crate::config::ConfigMap;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use std::convert::Infallible;
 
 /// The name of the setting that lists the cluster's initial SCRAM users.
 pub const SETTING: &str = "highwater.sasl.first.users";
@@ -50,7 +51,7 @@ enum EntryError {
     #[error("{field} is not base64")]
     NotBase64 { field: &'static str },
     #[error("the credential is damaged")]
-    DamagedCredential(#[source] postcard::Error),
+    DamagedCredential(#[source] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
     #[error("iterations must be between {} and {}", ITERATIONS.start(), ITERATIONS.end())]
     Iterations,
     #[error("the password is empty, or a placeholder that nothing has filled")]
@@ -74,7 +75,7 @@ impl FirstUser {
     /// Formats this user as an entry of `highwater.sasl.first.users` with the salted credential instead of the
     /// password. The entry neither reveals the password nor suffices to authenticate.
     pub fn to_entry(&self) -> String {
-        let credential = postcard::to_allocvec(&self.credential).expect("a credential can be encoded");
+        let credential = postcard::to_vec(&self.credential).expect("a credential can be encoded");
         let mechanism = Mechanism::Scram(self.hash).name();
         format!("{mechanism}=[name={},credential={}]", jaas::quote(&self.name), BASE64.encode(credential))
     }

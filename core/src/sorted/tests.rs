@@ -131,8 +131,8 @@ proptest! {
         assert_eq!(format!("{map:?}"), format!("{model:?}"));
 
         // Snapshots and peer frames contain maps that earlier releases serialised as B-trees.
-        let bytes = postcard::to_allocvec(&model).unwrap();
-        assert_eq!(postcard::to_allocvec(&map).unwrap(), bytes);
+        let bytes = postcard::to_vec(&model).unwrap();
+        assert_eq!(postcard::to_vec(&map).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<SortedMap<u16, usize>>(&bytes).unwrap(), map);
         assert_eq!(from_both_ends(map.into_iter(), ends), from_both_ends(model.into_iter(), ends));
     }
@@ -149,8 +149,8 @@ proptest! {
         assert_eq!(set_a.cmp(&set_b), model_a.cmp(&model_b));
         assert_eq!(format!("{set_a:?}"), format!("{model_a:?}"));
 
-        let bytes = postcard::to_allocvec(&model_a).unwrap();
-        assert_eq!(postcard::to_allocvec(&set_a).unwrap(), bytes);
+        let bytes = postcard::to_vec(&model_a).unwrap();
+        assert_eq!(postcard::to_vec(&set_a).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<SortedSet<u8>>(&bytes).unwrap(), set_a);
     }
 }

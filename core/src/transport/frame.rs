@@ -345,7 +345,7 @@ impl FrameFormat {
             return Err(FrameError::Truncated);
         }
         let lengths = rest.split_to(4 * fixed.parts);
-        let lengths = || lengths.chunks_exact(4).map(|length| read_u32(length) as usize);
+        let lengths = || lengths.as_chunks().0.iter().map(|length| u32::from_be_bytes(*length) as usize);
         let declared = lengths().fold(fixed.header_bytes as u64, |sum, length| sum + length as u64);
         if declared != rest.len() as u64 {
             return Err(FrameError::LengthMismatch { declared, present: rest.len() });

@@ -171,7 +171,7 @@ pub fn hello_bytes(bytes: &[u8]) -> Result<Option<usize>, HelloError> {
 }
 
 fn encode_fields(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(message).expect("serialising to a vector cannot fail")
+    postcard::to_vec(message).expect("serialising to a vector cannot fail")
 }
 
 fn add_prefix(fields: &[u8]) -> Bytes {

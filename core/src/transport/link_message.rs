@@ -48,7 +48,7 @@ pub enum LinkMessage {
 impl LinkMessage {
     /// Encodes the message as a frame of kind `FrameKind::Link`, which the receiving transport consumes itself.
     pub fn to_frame(&self) -> Frame {
-        let header = postcard::to_allocvec(self).expect("serialising to a vector cannot fail");
+        let header = postcard::to_vec(self).expect("serialising to a vector cannot fail");
         Frame::new(FrameKind::Link, VERSION, header)
     }
 

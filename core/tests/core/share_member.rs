@@ -376,7 +376,7 @@ fn adjacent_failures_with_different_reasons_are_not_merged() {
     for (record, text) in
         std::mem::take(&mut harness.records).iter().zip(["", "no price", "no price", "no till"])
     {
-        let reason = FailureReason::new(Some(3).filter(|_| !text.is_empty()), text);
+        let reason = FailureReason::new((!text.is_empty()).then_some(3), text);
         harness.handle(ShareMemberInput::Fail(record.delivery, AcknowledgeType::Reject, reason));
     }
     harness.handle(ShareMemberInput::Demand(5));

@@ -248,7 +248,9 @@ impl BackupControlRequest {
         if *self == Self::AuditedStatus {
             return Bytes::from_static(AUDITED_STATUS);
         }
-        postcard::to_extend(self, vec![REQUEST_TAG]).expect("postcard can serialize every field").into()
+        postcard::serialize_with_flavor(self, vec![REQUEST_TAG])
+            .expect("postcard can serialize every field")
+            .into()
     }
 
     /// Returns the Restore request that carries this request.
@@ -277,11 +279,11 @@ impl BackupControlReply {
         };
         let bytes = match self {
             Self::Status(BackupOverview { audit_age_ms: Some(age), are_deletions_withheld, .. }) => {
-                postcard::to_allocvec(&(self, lost_ranges, age, are_deletions_withheld))
+                postcard::to_vec(&(self, lost_ranges, age, are_deletions_withheld))
             }
-            Self::Owner(report) if report.are_deletions_withheld => postcard::to_allocvec(&(self, true)),
-            _ if lost_ranges.is_empty() => postcard::to_allocvec(self),
-            _ => postcard::to_allocvec(&(self, lost_ranges)),
+            Self::Owner(report) if report.are_deletions_withheld => postcard::to_vec(&(self, true)),
+            _ if lost_ranges.is_empty() => postcard::to_vec(self),
+            _ => postcard::to_vec(&(self, lost_ranges)),
         };
         bytes.expect("postcard can serialize every field").into()
     }
@@ -339,7 +341,7 @@ mod tests {
         for (extended, plain) in replies_with(vec![lost]).into_iter().zip(replies_with(Vec::new())) {
             assert_eq!(BackupControlReply::decode(&extended.encode()), Some(extended.clone()));
             assert_eq!(postcard::from_bytes::<BackupControlReply>(&extended.encode()).as_ref(), Ok(&plain));
-            assert_eq!(BackupControlReply::decode(&postcard::to_allocvec(&plain).unwrap()), Some(plain));
+            assert_eq!(BackupControlReply::decode(&postcard::to_vec(&plain).unwrap()), Some(plain));
         }
     }
 }

@@ -36,7 +36,8 @@ pub enum FormatError {
 pub fn seal<T: Serialize>(tag: EnvelopeTag, value: &T) -> Bytes {
     let mut head = tag.to_vec();
     head.push(VERSION);
-    let mut bytes = postcard::to_extend(value, head).expect("numbers and lists in memory always serialize");
+    let mut bytes =
+        postcard::serialize_with_flavor(value, head).expect("numbers and lists in memory always serialize");
     bytes.extend(crc32c(&bytes).to_be_bytes());
     bytes.into()
 }

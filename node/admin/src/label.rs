@@ -1,6 +1,6 @@
-//! Escapes the names of topics and groups for use as label values.
+//! Turns the names of topics and groups into label values.
 //!
-//! The encoder writes values verbatim, so one quote in a group's name would make the whole scrape unparsable.
+//! The encoder escapes only backslashes, quotes and line feeds, and does not limit a value's length.
 
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use std::fmt::{self, Write};
@@ -14,30 +14,21 @@ pub(crate) struct LabelValue<'a>(pub(crate) &'a str);
 
 impl EncodeLabelValue for LabelValue<'_> {
     fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        self.write(encoder)
-    }
-}
-
-impl LabelValue<'_> {
-    fn write(self, to: &mut impl Write) -> fmt::Result {
         let prefix = &self.0[..self.0.floor_char_boundary(BYTES_MAX)];
         for c in prefix.chars() {
-            match c {
-                '\\' => to.write_str("\\\\")?,
-                '"' => to.write_str("\\\"")?,
-                '\n' => to.write_str("\\n")?,
-                // Prometheus treats a zero byte as the end of the input, other parsers treat these characters as line
-                // breaks, and terminals interpret them. Write the code point instead.
-                c if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') => {
-                    write!(to, "\\\\u{{{:x}}}", u32::from(c))?;
-                }
-                c => to.write_char(c)?,
+            // Prometheus treats a zero byte as the end of the input, other parsers treat these characters as line
+            // breaks, and terminals interpret them. Write the code point instead.
+            let is_unprintable = c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
+            if is_unprintable && c != '\n' {
+                write!(encoder, "\\u{{{:x}}}", u32::from(c))?;
+            } else {
+                encoder.write_char(c)?;
             }
         }
         if prefix.len() < self.0.len() {
             // The checksum distinguishes names with a common prefix, because a duplicate series is an error.
             let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, self.0.as_bytes());
-            write!(to, "…{sum:08x}")?;
+            write!(encoder, "…{sum:08x}")?;
         }
         Ok(())
     }
@@ -46,11 +37,30 @@ impl LabelValue<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prometheus_client::collector::Collector;
+    use prometheus_client::encoding::DescriptorEncoder;
+    use prometheus_client::encoding::text::encode;
+    use prometheus_client::metrics::MetricType;
+    use prometheus_client::registry::Registry;
 
+    /// Returns the label value as it appears in a scrape.
     fn written(text: &str) -> String {
-        let mut written = String::new();
-        LabelValue(text).write(&mut written).expect("writing to a string cannot fail");
-        written
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(NamedGauge(text.to_owned())));
+        let mut scrape = String::new();
+        encode(&mut scrape, &registry).expect("writing to a string cannot fail");
+        let (_, value) = scrape.split_once("name=\"").expect("the series has a label");
+        value.rsplit_once("\"}").expect("the label set ends").0.to_owned()
+    }
+
+    #[derive(Debug)]
+    struct NamedGauge(String);
+
+    impl Collector for NamedGauge {
+        fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+            let mut metric = encoder.encode_descriptor("series", "", None, MetricType::Gauge)?;
+            metric.encode_family(&[("name", LabelValue(&self.0))])?.encode_gauge(&1_i64)
+        }
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub fn json_line(out: &mut impl Write, document: &impl Serialize) -> Result<(), 
 /// A table without lines, whose columns are as wide as they need.
 pub fn table<const N: usize>(header: [&str; N]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(header);
+    table.load_style(presets::NOTHING).set_header(header);
     if io::stdout().is_terminal() {
         table.set_content_arrangement(ContentArrangement::Dynamic);
     }

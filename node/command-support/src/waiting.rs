@@ -258,7 +258,7 @@ fn awaited(waits: &[Wait], health: &ClusterProbe) -> Option<String> {
 /// Returns the age of a broker's metadata, if it is old enough to be out of date.
 pub fn stale(response: &MetadataResponse) -> Option<Duration> {
     let age = u64::try_from(response.age_ms).ok().map(Duration::from_millis)?;
-    Some(age).filter(|_| response.age_ms > AGE_MS_MAX)
+    (response.age_ms > AGE_MS_MAX).then_some(age)
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ pub fn detect_utf16_without_bom(bytes: &[u8]) -> Option<&'static Encoding> {
     let bytes = &bytes[..bytes.len().min(SAMPLE_BYTES) & !1];
     let is_ascii = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~');
     let all_pairs =
-        |predicate: &dyn Fn(&[u8]) -> bool| !bytes.is_empty() && bytes.chunks_exact(2).all(predicate);
+        |predicate: &dyn Fn(&[u8; 2]) -> bool| !bytes.is_empty() && bytes.as_chunks().0.iter().all(predicate);
     if all_pairs(&|pair| is_ascii(pair[0]) && pair[1] == 0) {
         Some(UTF_16LE)
     } else if all_pairs(&|pair| pair[0] == 0 && is_ascii(pair[1])) {

@@ -91,7 +91,7 @@ impl MirrorService {
                 let mut report = reports.get(&TopicPartition { topic_id: topic.id, partition })?.clone();
                 if let Some(missed) = missed.iter().find(|missed| missed.partition == partition) {
                     (report.missed, report.last_missed) =
-                        (missed.count, Some(missed.last).filter(|_| missed.count > 0));
+                        (missed.count, (missed.count > 0).then_some(missed.last));
                 }
                 Some(report)
             };

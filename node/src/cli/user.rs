@@ -213,7 +213,7 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
         let written = texts.iter().try_for_each(|(name, _, text)| folder.write(name, text));
         written.map_err(|error| after_applying(error, [format!("the new password of {user}; {REPEAT}")]))?;
     }
-    let password = Some(password.as_str()).filter(|_| !args.password_stdin && folder.is_none());
+    let password = (!args.password_stdin && folder.is_none()).then_some(password.as_str());
     output.print_change(mode, &Added { user, password, files }, |added| match password {
         Some(password) => format!("added user {user} with the password {password}\nit is not shown again"),
         None => format!(

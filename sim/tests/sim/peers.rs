@@ -84,7 +84,7 @@ async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<PeerTrace>>) {
         let peer_address = PeerAddress { host: ip(*other).to_string(), port: PORT };
         peers.set_address(BrokerId((*other).into()), Some(peer_address));
     }
-    for number in 0u64.. {
+    for number in 0..=u64::MAX {
         for other in &others {
             let class = TrafficClass::ALL[number as usize % 2];
             let frame = Frame::new(FrameKind::Quorum, 0, number.to_be_bytes().to_vec());

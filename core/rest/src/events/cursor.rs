@@ -120,8 +120,8 @@ impl IdScope {
         });
         let encoded: EncodedCursor = (VERSION, self.incarnation, positions.collect());
         let buffer = Vec::with_capacity(16 + 8 * cursor.0.len());
-        let mut bytes =
-            postcard::to_extend(&encoded, buffer).expect("serializing numbers to memory cannot fail");
+        let mut bytes = postcard::serialize_with_flavor(&encoded, buffer)
+            .expect("serializing numbers to memory cannot fail");
         append_fingerprints(cursor, &mut bytes);
         bytes.extend(self.checksum_of(&bytes));
         URL_SAFE_NO_PAD.encode(bytes)

@@ -16,7 +16,7 @@ impl<T, V> QuorumCell<T, V> {
     pub(super) fn payload_of(&self, message: &QuorumMessage) -> Vec<Bytes> {
         match (message, &self.directory_age) {
             (QuorumMessage::VoteReply(_), Some(age)) => {
-                vec![postcard::to_allocvec(age).expect("postcard can encode every age").into()]
+                vec![postcard::to_vec(age).expect("postcard can encode every age").into()]
             }
             _ => Vec::new(),
         }

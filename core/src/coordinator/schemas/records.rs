@@ -165,11 +165,11 @@ fn names(subject: &Subject) -> (&str, &str) {
 }
 
 fn key(kind: i16, key: &impl Serialize) -> Bytes {
-    postcard::to_extend(key, kind.to_be_bytes().to_vec()).expect("keys always serialize").into()
+    postcard::serialize_with_flavor(key, kind.to_be_bytes().to_vec()).expect("keys always serialize").into()
 }
 
 fn value(value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, vec![PLAIN]).expect("values always serialize").into()
+    postcard::serialize_with_flavor(value, vec![PLAIN]).expect("values always serialize").into()
 }
 
 fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ReplayError> {

@@ -112,7 +112,7 @@ impl ShareRequestEnvelope {
 }
 
 fn encode_message(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(message).expect("peer messages always serialize")
+    postcard::to_vec(message).expect("peer messages always serialize")
 }
 
 impl ShareReplyEnvelope {

@@ -163,13 +163,13 @@ fn replay_window(
 
 fn key_bytes(kind: i16, key: &impl Serialize) -> Bytes {
     let mut bytes = kind.to_be_bytes().to_vec();
-    bytes.extend(postcard::to_allocvec(key).expect("keys always serialize"));
+    bytes.extend(postcard::to_vec(key).expect("keys always serialize"));
     bytes.into()
 }
 
 fn value_bytes(value: &impl Serialize) -> Bytes {
     let mut bytes = vec![VERSION];
-    bytes.extend(postcard::to_allocvec(value).expect("values always serialize"));
+    bytes.extend(postcard::to_vec(value).expect("values always serialize"));
     bytes.into()
 }
 

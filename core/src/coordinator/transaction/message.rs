@@ -151,7 +151,7 @@ impl TxnMessage {
 impl RoutedTxnMessage {
     /// Encodes the routed message for sending to a peer.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("numbers and text always serialize")
+        postcard::to_vec(self).expect("numbers and text always serialize")
     }
 
     /// Decodes a routed message, or returns `None` if the bytes are malformed.

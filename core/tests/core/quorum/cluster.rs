@@ -721,7 +721,7 @@ impl QuorumNode {
 }
 
 fn encode_snapshot(snapshot: &StoredSnapshot) -> Vec<u8> {
-    postcard::to_allocvec(&(snapshot.id, snapshot.prefix_hash, &snapshot.voters, &snapshot.lineage))
+    postcard::to_vec(&(snapshot.id, snapshot.prefix_hash, &snapshot.voters, &snapshot.lineage))
         .expect("plain data")
 }
 

@@ -122,7 +122,7 @@ impl CertificateStore {
                 source: StoreContentError::NoCertificate,
             });
         }
-        Ok(Some(store).filter(|_| !origins.is_empty()))
+        Ok((!origins.is_empty()).then_some(store))
     }
 
     /// Detects the format of `bytes`, and adds its certificates and private keys to the store. If

@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use std::fmt;
 
 /// The bound that the encoder writes as `+Inf`.
-const UNBOUNDED: f64 = f64::MAX;
+const UNBOUNDED: f64 = f64::INFINITY;
 
 impl MetricsWriter<'_> {
     pub(super) fn latencies(&mut self, node: &Node) -> fmt::Result {

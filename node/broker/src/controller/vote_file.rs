@@ -77,8 +77,8 @@ pub(super) fn write(disk: &dyn Disk, data_dir: &Path, state: VoteState) -> io::R
     bytes.push(VERSION);
     let VoteState { vote, committed, replica } = state;
     let written = match replica {
-        Some(replica) => postcard::to_extend(&(vote, committed, replica), bytes),
-        None => postcard::to_extend(&(vote, committed), bytes),
+        Some(replica) => postcard::serialize_with_flavor(&(vote, committed, replica), bytes),
+        None => postcard::serialize_with_flavor(&(vote, committed), bytes),
     };
     let mut bytes = written.expect("postcard can encode every vote");
     let crc = crc32c(&bytes);

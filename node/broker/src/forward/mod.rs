@@ -506,7 +506,7 @@ impl PendingForward {
         self.remote_deadline = deadline;
         self.next_send_at = now + REPLY_TIMEOUT;
         let header =
-            postcard::to_allocvec(&(&self.message, Some(deadline))).expect("postcard can encode the header");
+            postcard::to_vec(&(&self.message, Some(deadline))).expect("postcard can encode the header");
         let frame = Frame::with_payload(FrameKind::Forward, VERSION, header, vec![self.body.clone()]);
         RequestCopy { to, correlation: self.message.correlation, frame }
     }
@@ -609,7 +609,7 @@ mod tests {
             client_address: Ipv4Addr::LOCALHOST.into(),
             principal: "P".to_owned(),
         };
-        let bytes = postcard::to_allocvec(&request).unwrap();
+        let bytes = postcard::to_vec(&request).unwrap();
         assert_eq!(hex(&bytes), "ac02260e01010163014c007f0000010150");
         assert_eq!(postcard::from_bytes::<ForwardRequest>(&bytes), Ok(request));
         let reading = RemoteDeadline::UNKNOWN.time_left(Instant::from_nanos(7)).unwrap_err();
@@ -621,7 +621,7 @@ mod tests {
         ];
         for (outcome, golden) in golden {
             let reply = ForwardReply { correlation: 5, outcome };
-            let bytes = postcard::to_allocvec(&reply).unwrap();
+            let bytes = postcard::to_vec(&reply).unwrap();
             assert_eq!(hex(&bytes), golden);
             assert_eq!(postcard::from_bytes::<ForwardReply>(&bytes), Ok(reply));
         }

@@ -65,7 +65,7 @@ impl PeerResponder {
 
     fn send_reply(self, outcome: ForwardResult, payload: Vec<Bytes>) {
         let reply = ForwardReply { correlation: self.correlation, outcome };
-        let header = postcard::to_allocvec(&reply).expect("postcard can encode the header");
+        let header = postcard::to_vec(&reply).expect("postcard can encode the header");
         let frame = Frame::with_payload(FrameKind::ForwardReply, VERSION, header, payload);
         // If the reply is lost, the forwarding node resends the request.
         let _ = self.shell.peers.send(self.to, TrafficClass::Bulk, frame);

@@ -141,7 +141,7 @@ impl ReplicaCheckpoint {
             producers: self.producers.clone(),
             tail: self.tail,
         };
-        postcard::to_allocvec(&(stored, &self.aborted, self.high_watermark.0, self.durable_batches))
+        postcard::to_vec(&(stored, &self.aborted, self.high_watermark.0, self.durable_batches))
             .expect("numbers and bytes always encode")
     }
 
@@ -460,7 +460,7 @@ mod tests {
             |bytes: &[u8]| ReplicaCheckpoint::decode(bytes).map(|it| (it.end.0, it.high_watermark.0));
         assert_eq!(offsets_of(&checkpoint.encode()), Some((3, 2)));
         let released: ReleasedLayout = postcard::from_bytes(&checkpoint.encode()).unwrap();
-        assert_eq!(offsets_of(&postcard::to_allocvec(&released).unwrap()), Some((3, 0)));
+        assert_eq!(offsets_of(&postcard::to_vec(&released).unwrap()), Some((3, 0)));
     }
 
     #[test]

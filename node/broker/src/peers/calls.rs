@@ -159,7 +159,7 @@ impl PeerCalls {
             self.handle(to, call_id, kind, parts);
             return true;
         }
-        let header = postcard::to_allocvec(&(call_id, kind)).expect("postcard can encode the header");
+        let header = postcard::to_vec(&(call_id, kind)).expect("postcard can encode the header");
         self.peers
             .send(to, TrafficClass::Bulk, Frame::with_payload(FrameKind::Call, VERSION, header, parts))
             .is_ok()

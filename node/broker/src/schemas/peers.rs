@@ -74,7 +74,7 @@ impl Drop for PendingCallGuard<'_> {
 }
 
 fn frame(kind: FrameKind, header: &impl Serialize, body: Bytes) -> Frame {
-    let header = postcard::to_allocvec(header).expect("postcard can serialize the header");
+    let header = postcard::to_vec(header).expect("postcard can serialize the header");
     Frame::with_payload(kind, VERSION, header, vec![body])
 }
 
@@ -250,9 +250,8 @@ mod tests {
             host: [127, 0, 0, 1].into(),
             timeout_ms: 9,
         };
-        assert_eq!(postcard::to_allocvec(&call).unwrap(), b"\x05\x03GET\x01/\x01P\x00\x7f\x00\x00\x01\x09");
-        let bytes =
-            |outcome| postcard::to_allocvec(&ForwardedReplyHeader { correlation: 5, outcome }).unwrap();
+        assert_eq!(postcard::to_vec(&call).unwrap(), b"\x05\x03GET\x01/\x01P\x00\x7f\x00\x00\x01\x09");
+        let bytes = |outcome| postcard::to_vec(&ForwardedReplyHeader { correlation: 5, outcome }).unwrap();
         assert_eq!(bytes(Ok((200, Some("t".to_owned())))), b"\x05\x00\xc8\x01\x01\x01t");
         assert_eq!(
             [AttemptFailure::NotApplied, AttemptFailure::Unconfirmed].map(|failure| bytes(Err(failure))),

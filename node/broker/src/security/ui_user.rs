@@ -48,7 +48,7 @@ impl UiUser {
     /// Returns the SaslAuthenticate request that makes a connection act as this user.
     pub fn request(&self) -> SaslAuthenticateRequest {
         let auth_bytes =
-            [MAGIC, &postcard::to_allocvec(self).expect("postcard can serialize a UI user")].concat().into();
+            [MAGIC, &postcard::to_vec(self).expect("postcard can serialize a UI user")].concat().into();
         SaslAuthenticateRequest { auth_bytes }
     }
 

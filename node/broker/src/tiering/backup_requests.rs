@@ -27,8 +27,10 @@ use highwater_tier::control::{BackupControlReply, BackupGaps, BackupRequest};
 use highwater_tier::garbage::{PartitionAudit, find_predecessor};
 use highwater_tier::names::ObjectKind;
 use highwater_tier::upload::{FinalUpload, RepairRequest, UploadRequest, UploadShortfall, UploaderSettings};
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
@@ -172,18 +174,15 @@ enum BackupMessage {
 impl BackupMessage {
     fn encode(&self) -> Vec<u8> {
         let bytes = match self {
-            Self::Upload(upload) => postcard::to_allocvec(&(
-                self,
-                &upload.missing_offsets,
-                &upload.deletion,
-                &upload.predecessors,
-            )),
-            _ => postcard::to_allocvec(self),
+            Self::Upload(upload) => {
+                postcard::to_vec(&(self, &upload.missing_offsets, &upload.deletion, &upload.predecessors))
+            }
+            _ => postcard::to_vec(self),
         };
         bytes.expect("postcard can encode every backup message")
     }
 
-    fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+    fn decode(bytes: &[u8]) -> Result<Self, DeserializerError<UnexpectedEnd, Infallible>> {
         let (mut message, rest) = postcard::take_from_bytes(bytes)?;
         if let Self::Upload(upload) = &mut message
             && !rest.is_empty()

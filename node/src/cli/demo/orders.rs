@@ -160,7 +160,7 @@ impl Drop for Orders {
 
 async fn take_orders(producer: Producer<Route>) {
     let mut tick = tokio::time::interval(ORDER_INTERVAL);
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         tick.tick().await;
         let dish = match number {
             POISON => "smudged",

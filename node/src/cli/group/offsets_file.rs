@@ -108,7 +108,7 @@ fn rows(text: &str) -> Result<Vec<Row>, CliError> {
         text.lines().filter(|line| line.matches(char::from(byte)).count() >= times).count()
     };
     let most = |times| {
-        let candidates = [b'|', b'\t', b';', b','].into_iter().filter(|byte| separates(*byte, times) > 0);
+        let candidates = b"|\t;,".iter().copied().filter(|byte| separates(*byte, times) > 0);
         candidates.max_by_key(|byte| separates(*byte, times))
     };
     let separator = declared.or_else(|| most(2)).or_else(|| most(1));

@@ -97,7 +97,7 @@ pub(crate) fn read_snapshot(bytes: &[u8], id: SnapshotId) -> Option<LoadedSnapsh
 
 pub(crate) fn write_snapshot(snapshot: &SnapshotToWrite) -> Bytes {
     let content = (snapshot.image.snapshot(), &snapshot.voters, &snapshot.lineage);
-    postcard::to_allocvec(&content).expect("records and voters always serialize").into()
+    postcard::to_vec(&content).expect("records and voters always serialize").into()
 }
 
 /// Gives the production `QuorumCell` (the Raft state machine and the controller) access to the simulated

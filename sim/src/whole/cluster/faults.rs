@@ -358,12 +358,12 @@ impl FaultInjector {
             return;
         }
         // Restart any node that halted on its own, as a supervisor would.
-        for at in 0..cluster.len() {
+        for (at, machine) in cluster.machines.iter().enumerate() {
             let is_expected = self
                 .ongoing
                 .iter()
                 .any(|(_, recovery)| matches!(recovery, FaultRecovery::Start(scheduled) if *scheduled == at));
-            if cluster.machines[at].node().is_none() && !is_expected {
+            if machine.node().is_none() && !is_expected {
                 self.schedule_start(at);
             }
         }

@@ -292,7 +292,7 @@ impl<'a> MessageGenerator<'a> {
             return;
         }
         let mut tagged: Vec<_> =
-            schema.fields.iter().filter_map(|f| Some((f.tag?.0, f)).filter(|_| is_tagged(f))).collect();
+            schema.fields.iter().filter(|f| is_tagged(f)).filter_map(|f| Some((f.tag?.0, f))).collect();
         tagged.sort_by_key(|(tag, _)| *tag);
         tagged.retain(|_| self.choices.next_byte() % 2 == 1);
         self.write_uvarint(tagged.len() as u32 + u32::from(self.unknown_tags));

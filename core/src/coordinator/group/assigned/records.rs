@@ -235,7 +235,9 @@ impl RecordKey {
 }
 
 fn encode(prefix: i16, value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, prefix.to_be_bytes().to_vec()).expect("plain data can be encoded").into()
+    postcard::serialize_with_flavor(value, prefix.to_be_bytes().to_vec())
+        .expect("plain data can be encoded")
+        .into()
 }
 
 fn decode<T: DeserializeOwned>(prefix: i16, bytes: &[u8]) -> Result<T, ReplayError> {

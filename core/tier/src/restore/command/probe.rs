@@ -63,7 +63,7 @@ impl StoreProbe {
 impl ProbeLookup {
     /// Encodes the result as the payload of a Restore response.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("postcard can serialize every field").into()
+        postcard::to_vec(self).expect("postcard can serialize every field").into()
     }
 
     /// Decodes the output of [`Self::encode`]. Malformed bytes count as a failed lookup.

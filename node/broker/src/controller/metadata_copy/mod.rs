@@ -33,7 +33,7 @@ struct MetadataReply {
 }
 
 fn encode(message: &impl Serialize) -> Frame {
-    let header = postcard::to_allocvec(message).expect("postcard can encode every message");
+    let header = postcard::to_vec(message).expect("postcard can encode every message");
     Frame::new(FrameKind::MetadataCopy, VERSION, header)
 }
 

@@ -50,7 +50,7 @@ impl RewindFile {
     /// changes nothing.
     pub(super) fn write(&self, logs: &UnreportedLogs) -> io::Result<()> {
         if *logs != UnreportedLogs::default() {
-            let body = postcard::to_allocvec(logs).expect("numbers and ids always encode");
+            let body = postcard::to_vec(logs).expect("numbers and ids always encode");
             return replace_file(
                 &*self.disk,
                 &self.path,

@@ -252,7 +252,7 @@ impl OffsetRewinder {
         if to == self.view.id() {
             return self.handle(to, message);
         }
-        let header = postcard::to_allocvec(&message).expect("numbers and ids always encode");
+        let header = postcard::to_vec(&message).expect("numbers and ids always encode");
         // The leader repeats its request until a reply arrives.
         let _ = self.shell.peers.send(
             to,

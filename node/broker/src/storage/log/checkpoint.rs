@@ -349,7 +349,7 @@ fn corrupt(path: &Path, cause: &str) -> LogError {
 }
 
 fn encode(content: &RecoveryPointsFile) -> Vec<u8> {
-    let body = postcard::to_allocvec(content).expect("maps, numbers and strings always encode");
+    let body = postcard::to_vec(content).expect("maps, numbers and strings always encode");
     let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
     out.extend_from_slice(MAGIC);
     out.push(VERSION);

@@ -49,7 +49,7 @@ pub(super) enum PeerReply {
 
 impl PeerRequest {
     pub(super) fn encode(&self, id: &InstanceId, body: &[u8]) -> Bytes {
-        let mut bytes = postcard::to_allocvec(&(id, self)).expect("nothing that postcard cannot write");
+        let mut bytes = postcard::to_vec(&(id, self)).expect("nothing that postcard cannot write");
         bytes.extend_from_slice(body);
         bytes.into()
     }
@@ -67,7 +67,7 @@ impl PeerReply {
 
     /// Sends the reply, and returns whether the forwarding node has confirmed its delivery to the client.
     pub(super) async fn send(self, reply: CallResponder, body: Bytes) -> bool {
-        let head = postcard::to_allocvec(&self).expect("nothing that postcard cannot write");
+        let head = postcard::to_vec(&self).expect("nothing that postcard cannot write");
         reply.send(vec![head.into(), body]).await
     }
 

@@ -7,7 +7,7 @@ use quick_xml::{Reader, XmlVersion};
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -33,9 +33,12 @@ pub(crate) fn read_since(start: SystemTime, command: &[OsString]) -> TestResults
     for path in named.filter(|path| is_xml(path)).chain(find_xml_files()) {
         let is_new = fs::metadata(&path)
             .is_ok_and(|file| file.is_file() && file.modified().is_ok_and(|at| at >= start));
-        if is_new && let Ok(file) = File::open(&path) {
+        let mut content = Vec::new();
+        if is_new
+            && File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content)).is_ok()
+        {
             let name = path.strip_prefix(".").unwrap_or(&path).to_string_lossy();
-            parse(BufReader::new(file.take(FILE_BYTES_MAX)), &name, &mut results);
+            parse(&content, &name, &mut results);
         }
     }
     results
@@ -68,8 +71,10 @@ fn is_xml(path: &Path) -> bool {
 }
 
 /// Stops at a syntax error and keeps the earlier cases, since a killed test runner leaves a truncated file.
-pub(super) fn parse(input: impl BufRead, path: &str, results: &mut TestResults) {
-    let mut reader = Reader::from_reader(input);
+pub(super) fn parse(content: &[u8], path: &str, results: &mut TestResults) {
+    // The parser stops at invalid UTF-8, which a test's captured output may contain.
+    let text = String::from_utf8_lossy(content);
+    let mut reader = Reader::from_reader(text.as_bytes());
     reader.config_mut().expand_empty_elements = true;
     let mut buffer = Vec::new();
     // The open test case, until it turns out to be failed or skipped.
@@ -78,9 +83,9 @@ pub(super) fn parse(input: impl BufRead, path: &str, results: &mut TestResults) 
         buffer.clear();
         match reader.read_event_into(&mut buffer) {
             Ok(Event::Start(tag)) => match tag.name().as_ref() {
-                b"testcase" => case = case_name(&tag),
-                b"skipped" => case = None,
-                b"failure" | b"error" => {
+                "testcase" => case = case_name(&tag),
+                "skipped" => case = None,
+                "failure" | "error" => {
                     let error = error_of(&attribute(&tag, "message"), &read_text(&mut reader), path);
                     if let Some(name) = case.take() {
                         results.add_failure(&name, error);
@@ -88,7 +93,7 @@ pub(super) fn parse(input: impl BufRead, path: &str, results: &mut TestResults) 
                 }
                 _ => {}
             },
-            Ok(Event::End(tag)) if tag.name().as_ref() == b"testcase" => results.passed.extend(case.take()),
+            Ok(Event::End(tag)) if tag.name().as_ref() == "testcase" => results.passed.extend(case.take()),
             Ok(Event::Eof) | Err(_) => return,
             Ok(_) => {}
         }
@@ -142,13 +147,28 @@ fn read_text(reader: &mut Reader<impl BufRead>) -> String {
     let mut text = String::new();
     loop {
         match reader.read_event_into(&mut Vec::new()) {
-            Ok(Event::Text(part)) => text.push_str(&String::from_utf8_lossy(&part)),
-            Ok(Event::CData(part)) => text.push_str(&String::from_utf8_lossy(&part)),
+            Ok(Event::Text(part)) => text.push_str(&part),
+            Ok(Event::CData(part)) => text.push_str(&part),
             Ok(Event::GeneralRef(name)) => {
-                let reference = format!("&{};", String::from_utf8_lossy(&name));
+                let reference = format!("&{};", &*name);
                 text.push_str(quick_xml::escape::unescape(&reference).as_deref().unwrap_or(&reference));
             }
             _ => return text,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TestResults, parse};
+
+    #[test]
+    fn invalid_utf8_in_captured_output_does_not_hide_later_tests() {
+        let content = b"<testsuite><testcase name=\"first\"><system-out>caf\xe9</system-out></testcase>\
+            <testcase name=\"second\"><failure message=\"caf\xe9\"/></testcase></testsuite>";
+        let mut results = TestResults::default();
+        parse(content, "results.xml", &mut results);
+        assert!(results.passed.contains("first"));
+        assert_eq!(results.failed[0].name.as_deref(), Some("second"));
     }
 }
