@@ -5,8 +5,6 @@ Both run on this machine with stock settings, in temporary directories. PostgreS
 (`apt install postgresql`) and listens only on a Unix socket. Prints a table in Markdown, and draws a plot with --plot.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -4,10 +4,10 @@
   <groupId>highwater</groupId>
   <artifactId>highwater-junit</artifactId>
   <version>0.2.0</version>
-  <description>A Kafka-compatible cluster for each JUnit 5 test. deploy/package builds it with the program inside.</description>
+  <description>A Kafka-compatible cluster for each JUnit test. deploy/package builds it with the program inside.</description>
 
   <properties>
-    <maven.compiler.release>11</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -15,13 +15,13 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter-api</artifactId>
-      <version>5.13.4</version>
+      <version>6.1.3</version>
       <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>org.junit.platform</groupId>
       <artifactId>junit-platform-launcher</artifactId>
-      <version>1.13.4</version>
+      <version>6.1.3</version>
       <scope>provided</scope>
     </dependency>
     <!-- Only the containers need it. They also run with 1.21. -->
@@ -43,7 +43,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
         <configuration>
           <failOnWarning>true</failOnWarning>
           <compilerArgs>

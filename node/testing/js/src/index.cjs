@@ -28,7 +28,7 @@ class Cluster {
   #url;
   /** @type {(() => Promise<void>) | undefined} Absent if the cluster is attached or closed. */
   #stop;
-  /** @type {import("./tracker.cjs").RunningTest | undefined} The test with which the cluster closes. */
+  /** @type {InstanceType<typeof import("./tracker.cjs").RunningTest> | undefined} The test with which the cluster closes. */
   #owner;
   #hasReplay = false;
 

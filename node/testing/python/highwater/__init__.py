@@ -1,7 +1,5 @@
 """Kafka-compatible clusters for tests, with failures that can be repeated."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -9,7 +7,7 @@ import sys
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any
+from typing import Any, Self
 from unittest import SkipTest
 
 from highwater._control import TIMEOUT_SECONDS, HighwaterError, RefusedError, call, call_with_error
@@ -297,7 +295,7 @@ class Cluster:
                 MARKS.remove(self._url)
                 self._process.stop()
 
-    def __enter__(self) -> Cluster:  # noqa: PYI034
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *raised: object) -> None:

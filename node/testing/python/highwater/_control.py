@@ -1,7 +1,5 @@
 """Requests to the control API of a test cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Notifies clusters when tests begin and end, so that seeds give each test faults and reports can name the test."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

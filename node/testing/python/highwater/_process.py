@@ -1,7 +1,5 @@
 """The `highwater test --serve` process that hosts a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

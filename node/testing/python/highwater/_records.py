@@ -1,7 +1,5 @@
 """Records, and their JSON form in the control API."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A service under test, which the cluster may kill between two of its requests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -11,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
+from typing import Self
 
 from highwater._control import HighwaterError, call
 
@@ -89,7 +88,7 @@ class Service:
         with contextlib.suppress(ValueError):
             RUNNING.remove(self)
 
-    def __enter__(self) -> Service:  # noqa: PYI034
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,19 +1,14 @@
 """Replaces `testcontainers.kafka`: the same calls start a Highwater cluster, without Docker."""
 
-from __future__ import annotations
-
 import importlib
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn, Self
 
 from highwater import Cluster, HighwaterError
 
 # Makes pytest show a failure at the test's line, not in this module.
 __tracebackhide__ = True
-
-if TYPE_CHECKING:
-    from typing import Self
 
 __all__ = ["KafkaContainer", "RedpandaContainer", "wait_for_logs"]
 

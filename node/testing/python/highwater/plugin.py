@@ -1,7 +1,5 @@
 """The pytest plugin: provides the `kafka` fixture, and reports each test's start, end and error to the clusters."""
 
-from __future__ import annotations
-
 import contextlib
 import linecache
 import os
@@ -62,7 +60,7 @@ def kafka(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any]:
     """Marks the test, with its setup and teardown."""
     test = Test(item.nodeid)
     MARKS.begin(test)
@@ -79,20 +77,20 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-def pytest_runtest_setup() -> Generator[None, Any, None]:
+def pytest_runtest_setup() -> Generator[None, Any]:
     MARKS.begin_setup()
     yield
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any]:
     # pytest sets up a fixture with a wider scope during the first test that uses it.
     with contextlib.nullcontext() if request.scope == "function" else MARKS.shared_setup():
         yield from _adopt_new_services(request.addfinalizer)
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
     item.addfinalizer(lambda: _check_replay_marker(item))
     yield from _adopt_new_services(item.addfinalizer)
 
@@ -110,7 +108,7 @@ def _check_replay_marker(item: pytest.Item) -> None:
         pytest.fail(f"no cluster has loaded {replay}, so the replay has tested nothing: {advice}", pytrace=False)
 
 
-def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> Generator[None, Any, None]:
+def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> Generator[None, Any]:
     """A service ends with the fixture or test that has started it, also if its cluster lives longer."""
     known = list(RUNNING)
     yield
@@ -122,7 +120,7 @@ def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> 
 
 # `tryfirst` makes this the outermost wrapper, which sees the outcome after pytest has applied `xfail`.
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any]:
     """Reports a test's first error to its clusters, whether it comes from setup, the test itself or teardown."""
     report = (yield).get_result()
     if (test := MARKS.test) is not None:

@@ -1,8 +1,8 @@
 module billing
 
-go 1.26.0
+go 1.27.0
 
 require (
-	github.com/IBM/sarama v1.61.1
-	github.com/twmb/franz-go v1.22.2
+	github.com/IBM/sarama v1.63.0
+	github.com/twmb/franz-go v1.22.6
 )

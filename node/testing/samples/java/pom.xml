@@ -6,7 +6,9 @@
   <version>1</version>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
+    <junit.jupiter.version>6.1.3</junit.jupiter.version>
+    <junit.platform.version>6.1.3</junit.platform.version>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -25,14 +27,14 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
-      <version>5.13.4</version>
+      <version>${junit.jupiter.version}</version>
       <scope>test</scope>
     </dependency>
     <!-- Only FailureTest needs this. -->
     <dependency>
       <groupId>org.junit.platform</groupId>
       <artifactId>junit-platform-launcher</artifactId>
-      <version>1.13.4</version>
+      <version>${junit.platform.version}</version>
       <scope>test</scope>
     </dependency>
     <!-- Only ContainerTest needs these two. -->
@@ -56,7 +58,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
         <configuration>
           <failOnWarning>true</failOnWarning>
           <compilerArgument>-Xlint:all</compilerArgument>
@@ -64,7 +66,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.5.3</version>
+        <version>3.7.0</version>
       </plugin>
     </plugins>
   </build>

@@ -74,7 +74,7 @@ def test_protobuf_with_a_built_in_import(topic: str) -> None:
     fields.add(name="stops", number=1, label="LABEL_REPEATED", type="TYPE_STRING")
     fields.add(name="at", number=2, label="LABEL_OPTIONAL", type="TYPE_MESSAGE", type_name=".google.protobuf.Timestamp")
     pool.Add(file)
-    kind = message_factory.GetMessageClass(pool.FindMessageTypeByName(f"{topic}.Ride"))
+    kind: Any = message_factory.GetMessageClass(pool.FindMessageTypeByName(f"{topic}.Ride"))
     ride = kind(stops=["Bern", "Zürich"], at={"seconds": 1_700_000_000})
     records: list[tuple[Serializer, Any]] = [
         (ProtobufSerializer(kind, connect()), ride),

@@ -18,6 +18,7 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
     }
 
     @Override
+    @SuppressWarnings("deprecation") // JUnit 5 lacks the replacement, computeIfAbsent.
     public Cluster resolveParameter(ParameterContext parameter, ExtensionContext context) {
         return store(context).getOrComputeIfAbsent(Cluster.class, key -> Cluster.start(flags(context)), Cluster.class);
     }

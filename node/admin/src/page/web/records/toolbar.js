@@ -181,7 +181,7 @@ class Disclosure {
    */
   constructor(id, label, fields) {
     this.content = h("div", { id, class: "record-fields" }, fields);
-    this.toggle = button(label, () => this.setExpanded(this.content.hidden), { "aria-controls": id });
+    this.toggle = button(label, () => this.setExpanded(Boolean(this.content.hidden)), { "aria-controls": id });
     this.setExpanded(false);
   }
 

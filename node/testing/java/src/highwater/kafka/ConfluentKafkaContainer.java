@@ -25,6 +25,7 @@ public class ConfluentKafkaContainer extends org.testcontainers.kafka.ConfluentK
     /** The base class refuses other images. */
     private static final DockerImageName IMAGE = DockerImageName.parse("confluentinc/cp-kafka");
 
+    @SuppressWarnings("this-escape") // The delegate reads only what the base class has initialized.
     private final ContainerDelegate delegate = new ContainerDelegate(this);
     private final String image;
 

@@ -24,6 +24,7 @@ public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer impl
     /** The base class refuses other images. */
     private static final DockerImageName IMAGE = DockerImageName.parse("apache/kafka");
 
+    @SuppressWarnings("this-escape") // The delegate reads only what the base class has initialized.
     private final ContainerDelegate delegate = new ContainerDelegate(this);
     private final String image;
 
