@@ -2,7 +2,7 @@
 //! definition.
 
 use crate::catalog::SourceCatalog;
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding, NOTHING_TO_COPY};
 use crate::message::MirrorRejection;
 use crate::status::MirrorStatus;
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, is_internal, validate_topic_name};
@@ -196,6 +196,21 @@ impl MirrorSelection {
 /// Compiles the selection of the mirror `name`, if that mirror exists.
 pub(crate) fn selection_of(image: &MetadataImage, name: &str) -> Option<MirrorSelection> {
     MirrorSelection::compile(image.mirrors().get(name)?, &image.mirrors().options(name)).ok()
+}
+
+/// Explains why `mirror` has nothing to copy, if its `--topics` matches no topic of `catalog`. A mirror of all topics may
+/// have an empty source.
+pub fn unmatched_selection_reason(mirror: &Mirror, catalog: &SourceCatalog) -> Option<String> {
+    if mirror.topics == SELECT_ALL || !catalog.topics.is_empty() {
+        return None;
+    }
+    let mut reason = format!(
+        "{NOTHING_TO_COPY}, because --topics matches no topic that the mirror's user may describe at the source. Correct \
+         --topics, or leave out --wait to mirror topics that are created later."
+    );
+    let findings = catalog.missing_permissions.iter().chain(&catalog.findings);
+    reason.extend(findings.filter(|it| it.verdict == FindingVerdict::Differs).map(|it| format!("\n  {it}")));
+    Some(reason)
 }
 
 /// Whether the source has `topic`, and `mirror` neither selects it nor has a copy of it.

@@ -14,7 +14,7 @@ use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope
 use highwater_mirror::moved_consumers;
 use highwater_mirror::plan;
 use highwater_mirror::saved_offsets;
-use highwater_mirror::selection::{MirrorSelection, TopicDecision};
+use highwater_mirror::selection::{MirrorSelection, TopicDecision, unmatched_selection_reason};
 use std::sync::Arc;
 
 const SETTINGS_DROPPED: &str = "\nThe mirror does not send its saved credentials to a new source address or --schemas URL. \
@@ -192,7 +192,9 @@ impl MirrorService {
             )
         }));
         if after.mirrors().topics_of(name).next().is_none() {
-            notes.splice(..0, empty_mirror_reason(&findings));
+            let reason =
+                empty_mirror_reason(&findings).or_else(|| unmatched_selection_reason(&mirror, &catalog));
+            notes.splice(..0, reason);
         }
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(notes)

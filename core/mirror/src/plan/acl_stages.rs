@@ -125,11 +125,12 @@ impl SyncDraft<'_> {
     }
 
     /// Whether a new grant must wait for a copy, because no client can be about to move. After the last promotion, the
-    /// source may hand out grants for its own clean-up. A mistyped `--topics` or `--bootstrap` must not create
-    /// administrators either.
+    /// source may hand out grants for its own clean-up. A mistyped `--topics` or `--bootstrap` must not give
+    /// anybody access either.
     fn is_unneeded_grant(&self, grant: &Acl, topics: &TargetTopics) -> bool {
-        let selects_nothing =
-            self.mirror.topics != SELECT_ALL && grant.resource_type == ResourceType::Cluster;
+        let has_no_topic = self.image().mirrors().topics_of(self.name).next().is_none();
+        let selects_nothing = self.mirror.topics != SELECT_ALL
+            && (has_no_topic || grant.resource_type == ResourceType::Cluster);
         let may_be_wrong_target = grant.resource_type != ResourceType::Topic
             && topics.names(TopicOrigin::Unrelated).next().is_some();
         let may_affect_applications = topics.has_topic_in_use()

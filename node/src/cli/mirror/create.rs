@@ -264,7 +264,7 @@ fn check_exclusions_ended(should_copy_excluded_acls: bool, notes: &[String]) -> 
     }
 }
 
-/// Fails if the `notes` of a dry run say that other mirrors have taken all selected topics.
+/// Fails if the `notes` of a dry run say that no topic is selected, or that other mirrors have taken them all.
 fn check_has_something_to_copy(notes: &[String]) -> Result<(), CliError> {
     let reason = notes.iter().find(|note| note.starts_with(NOTHING_TO_COPY));
     reason.map_or(Ok(()), |reason| Err(CliError::new(reason)))
@@ -284,7 +284,6 @@ async fn wait_for_copy(
     let status = wait::until_caught_up_with(client, scope, &status).await?;
     check_selected_topics(selection, &status)?;
     check_schemas(client, &scope.mirror).await?;
-    findings::check_stage_has_topics(&status, "nothing is copied")?;
     let mut found = status.findings();
     if status.topics.is_empty()
         && let Some(reason) = empty_mirror_reason(&found)
@@ -294,6 +293,7 @@ async fn wait_for_copy(
             scope.mirror
         )));
     }
+    findings::check_stage_has_topics(&status, "nothing is copied")?;
     found.splice(..0, findings::already_writable_notes(&status));
     let is_standby = escalate_for_standby(&mut found, &status.copies());
     let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);

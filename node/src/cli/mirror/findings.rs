@@ -3,7 +3,7 @@
 use highwater_core::metadata::MirrorOptions;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::selection::{MirrorSelection, TopicDecision};
+use highwater_mirror::selection::{MirrorSelection, SELECT_ALL, TopicDecision};
 use highwater_mirror::status::{MirrorStatus, TopicStatus};
 use highwater_operations::CliError;
 use serde::Serialize;
@@ -76,8 +76,8 @@ pub(super) fn check_has_topics(
     )))
 }
 
-/// Fails if all of a mirror's topics are writable and stem from an earlier `--topics`, as after a mistyped stage. The
-/// error begins with `outcome`.
+/// Fails if a mirror has no topics, or only writable ones that stem from an earlier `--topics`, as after a mistyped stage.
+/// The error begins with `outcome`.
 pub(super) fn check_stage_has_topics(status: &MirrorStatus, outcome: &str) -> Result<(), CliError> {
     // An excluded topic still belongs to its stage.
     let selection =
@@ -86,7 +86,8 @@ pub(super) fn check_stage_has_topics(status: &MirrorStatus, outcome: &str) -> Re
         !topic.phase.is_writable() || selection.decide_topic(&topic.name, false) == TopicDecision::Copied
     };
     let has_moved_earlier = status.findings().iter().any(MirrorFinding::is_moved_earlier);
-    if status.topics.is_empty() || status.topics.iter().any(is_of_stage) || has_moved_earlier {
+    let has_empty_source = status.topics.is_empty() && status.mirror.topics == SELECT_ALL;
+    if has_empty_source || status.topics.iter().any(is_of_stage) || has_moved_earlier {
         return Ok(());
     }
     Err(CliError::new(format!(

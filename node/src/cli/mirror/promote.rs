@@ -245,7 +245,12 @@ fn check_retry(
             if is_whole_mirror { "name topics to check only those" } else { "resolve the differences above" };
         return Err(CliError::new(format!("nothing new is promoted, and the clusters differ\n  {advice}")));
     }
-    if is_whole_mirror { findings::check_stage_has_topics(status, "nothing new is promoted") } else { Ok(()) }
+    // `check_has_topics` reports a mirror without any topics.
+    if is_whole_mirror && !status.topics.is_empty() {
+        findings::check_stage_has_topics(status, "nothing new is promoted")
+    } else {
+        Ok(())
+    }
 }
 
 /// Fails if a decision has come up during the promotion, or if it has added topics while earlier ones differ.

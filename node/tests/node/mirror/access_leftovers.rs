@@ -143,3 +143,20 @@ fn an_inherited_denial_stays_deleted() {
         assert!(!new.run_ok("acl list").contains("bob"));
     });
 }
+
+#[test]
+fn a_mistyped_selection_gives_nobody_access() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        let create = |topics: &str| format!("mirror create old --from {} --topics {topics}", old.address);
+        for topics in ["ordres", "ordr*"] {
+            new.assert_output(&format!("{} --wait", create(topics)), 1, "--topics matches no topic");
+            new.assert_output("mirror status", 0, "there is no mirror");
+        }
+        new.run_ok(&create("ordr*"));
+        new.assert_output("mirror create old --wait", 1, "--topics matches none");
+        new.assert_output("acl list", 0, "no rules");
+        start_stage(old, new, "orders");
+        new.assert_output("acl list", 0, "eve");
+    });
+}

@@ -275,7 +275,7 @@ fn new_grants_wait_until_a_topic_is_being_copied() {
     with_pair(start_with_acls, |old, new| {
         old.run_ok("topic create orders refunds");
         old.run_ok("acl allow --user ANONYMOUS --operation all --cluster");
-        start_stage(old, new, "ordrs");
+        new.run_ok(&format!("mirror create old --from {} --topics ordrs", old.address));
         assert!(!new.run_ok("acl list").contains("ANONYMOUS"));
 
         start_stage(old, new, "orders");

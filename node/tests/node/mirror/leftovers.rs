@@ -547,7 +547,7 @@ fn a_wider_grant_does_not_undo_a_revocation_on_a_later_stages_topic() {
 #[test]
 fn a_mirror_without_copies_is_not_promoted_and_survives_a_preview_of_its_deletion() {
     with_pair(start_broker, |old, new| {
-        start_stage(old, new, "misspelled");
+        new.run_ok(&format!("mirror create old --from {} --topics misspelled", old.address));
         for command in ["promote old --dry-run", "promote old", "failover old"] {
             new.assert_output(&format!("mirror {command}"), 1, "no topic is writable");
         }
