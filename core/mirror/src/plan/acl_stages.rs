@@ -384,6 +384,24 @@ impl SyncDraft<'_> {
         deleted.chain(existing).flatten().collect()
     }
 
+    /// Reports the copied grants that are still in effect although a deleted mirror has excluded them, for example while it
+    /// was paused.
+    pub(super) fn report_excluded_leftovers(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
+        let history = self.image().mirrors().history();
+        let exclusions =
+            Vec::from_iter(history.acl_exclusions(&self.mirror.cluster_id).filter_map(compile_exclusion));
+        for acl in source_acls.iter().filter(|acl| acl.permission == Permission::Allow) {
+            let is_inherited = self.inherited_rules.contains(&CopiedRule::Acl(acl.clone()));
+            if is_inherited
+                && self.is_in_effect(acl)
+                && exclusions.iter().any(|pattern| matches_acl(pattern, acl))
+            {
+                let reason = "because the mirror that excluded it was deleted before removing it";
+                self.findings.push(retained_exclusion_finding(acl, reason, topics));
+            }
+        }
+    }
+
     /// Returns `removed` without the ACLs on which applications in the target may depend.
     pub(super) fn withhold_removals(
         &mut self,

@@ -201,6 +201,7 @@ impl SyncDraft<'_> {
         self.track_common_acls(source_acls, &withheld, topics);
         self.report_acl_effects(&desired, topics);
         self.report_unrestricted_grants(excluded, topics);
+        self.report_excluded_leftovers(source_acls, topics);
         self.report_opened_resources(all_source_acls, excluded, topics);
         self.report_untracked_acls(source_acls, excluded, topics, &access);
         self.report_target_only_acls(source_acls, topics, &access);

@@ -160,3 +160,23 @@ fn a_mistyped_selection_gives_nobody_access() {
         new.assert_output("acl list", 0, "eve");
     });
 }
+
+#[test]
+fn a_grant_that_a_paused_mirror_excluded_needs_a_decision_in_the_next_attempt() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror pause old");
+        new.run_ok("mirror create old --exclude-acls eve");
+        new.run_ok("mirror delete old --delete-topics --execute --force");
+        start_stage(old, new, "orders");
+        new.assert_output(
+            "mirror promote old",
+            1,
+            "before removing it: allow alter on the cluster for User:eve",
+        );
+        new.run_ok("acl remove --user eve");
+        new.run_ok("mirror verify old");
+        assert!(!new.run_ok("acl list").contains("eve"));
+    });
+}
