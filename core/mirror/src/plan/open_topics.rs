@@ -89,7 +89,7 @@ impl SyncDraft<'_> {
     }
 
     /// Returns a finding if the new `grant` may lock out the clients of a promoted topic that has no ACLs. Their groups and
-    /// transactional ids are unknown, so any wildcard or prefix may cover them.
+    /// transactional ids are unknown, so any name, prefix or wildcard may cover them.
     pub(super) fn lockout_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
         if !Authorizer::is_open_by_default(self.context.static_config) {
             return None;
@@ -109,7 +109,11 @@ impl SyncDraft<'_> {
                         && acl.name == grant.name
                 };
                 let covers_many = grant.pattern != PatternType::Literal || grant.name == WILDCARD;
-                covers_many && !acls.iter().any(is_on_pattern)
+                if covers_many {
+                    !acls.iter().any(is_on_pattern)
+                } else {
+                    enclosing(acls, grant).next().is_none()
+                }
             }
             _ => false,
         };

@@ -30,6 +30,7 @@ fn a_stage_without_acls_keeps_later_stages_from_copying_broad_grants() {
         old.run_ok("acl allow --user billing --operation read --group billing");
         new.run_ok("acl allow --user shipping --operation read --group shipping");
         complete_stage(old, new, "orders --no-acls");
+        new.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
         start_stage(old, new, "refunds");
         new.assert_output("mirror promote old", 1, "applications of orders, which moved with --no-acls");
         let acls = new.run_ok("acl list");

@@ -45,3 +45,16 @@ fn an_exclusion_that_opens_a_topic_or_the_cluster_needs_a_decision() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn a_later_stage_does_not_lock_out_the_group_of_an_open_topic() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        old.run_ok("acl allow --user ann --operation read --group billing");
+        start_stage(old, new, "refunds");
+        new.assert_output("acl list", 0, "no rules");
+        new.assert_output("mirror promote old", 1, "it could lock them out: allow read on");
+    });
+}
