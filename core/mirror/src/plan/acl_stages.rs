@@ -43,6 +43,15 @@ fn unchecked_grants_finding(grants: &[String]) -> MirrorFinding {
     MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
 }
 
+/// Reports an administrator's copied `grant`, whose revocation at the source a mirror with `--no-acls` cannot see.
+fn unchecked_administrator_finding(grant: &Acl) -> MirrorFinding {
+    let sentence = format!(
+        "This copied ACL lets its user administer this cluster, and with --no-acls it is unknown whether the source has \
+         removed it: {grant}. `highwater acl remove` ends it."
+    );
+    MirrorFinding::new(FindingVerdict::Note, sentence)
+}
+
 /// Reports an excluded `acl` that stays for another stage, as `reason` explains. A grant that also opens a copy needs a decision, because the
 /// operator has asked for the opposite.
 fn retained_exclusion_finding(acl: &Acl, reason: &str, topics: &TargetTopics) -> MirrorFinding {
@@ -641,6 +650,8 @@ impl SyncDraft<'_> {
                 );
             } else if catalog.acls.is_none() && self.opens_only_future_topics(acl, topics) {
                 unchecked.push(acl.to_string());
+            } else if catalog.acls.is_none() && is_administrative(acl) && self.is_in_effect(acl) {
+                self.findings.push(unchecked_administrator_finding(acl));
             }
         }
         self.findings.extend((!unchecked.is_empty()).then(|| unchecked_grants_finding(&unchecked)));

@@ -180,3 +180,15 @@ fn a_grant_that_a_paused_mirror_excluded_needs_a_decision_in_the_next_attempt() 
         assert!(!new.run_ok("acl list").contains("eve"));
     });
 }
+
+#[test]
+fn a_mirror_that_stops_reading_acls_names_the_administrators_that_it_copied() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        let unknown = "whether the source has removed it: allow alter on the cluster for User:eve";
+        new.assert_output("mirror create old --no-acls", 0, unknown);
+        new.assert_output("mirror verify old", 0, unknown);
+    });
+}
