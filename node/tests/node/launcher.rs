@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 
 /// Returns the program's path. Cargo provides it only to the tests of the same package, so other packages look in
-/// the parent of the test binary's directory.
+/// the directories above the test binary.
 pub(crate) fn binary() -> PathBuf {
-    let in_parent_dir =
-        || std::env::current_exe().expect("the test binary has a path").with_file_name("../highwater");
-    let binary = option_env!("CARGO_BIN_EXE_highwater").map_or_else(in_parent_dir, PathBuf::from);
-    assert!(binary.exists(), "{} is not built: run `cargo build` first", binary.display());
-    binary
+    let above_test_binary = || {
+        let test_binary = std::env::current_exe().expect("the test binary has a path");
+        let found =
+            test_binary.ancestors().map(|directory| directory.join("highwater")).find(|it| it.is_file());
+        found.expect("the program is not built: run `cargo build` first")
+    };
+    option_env!("CARGO_BIN_EXE_highwater").map_or_else(above_test_binary, PathBuf::from)
 }
 
 /// Returns a command that inherits no Highwater or Kafka settings from the environment.
