@@ -5,7 +5,7 @@
 
 use crate::offsets::SourceGroup;
 use crate::plan::format_name_list;
-use crate::selection::{MirrorSelection, TopicDecision, selection_of};
+use crate::selection::{MirrorSelection, selection_of};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 
@@ -19,11 +19,8 @@ pub fn describe(
     running_here: &[String],
 ) -> Vec<String> {
     let previous = selection_of(image, name);
-    let is_added = |topic: &&str| {
-        let selects =
-            |selection: &MirrorSelection| selection.decide_topic(topic, false) == TopicDecision::Copied;
-        selects(selection) && !previous.as_ref().is_some_and(selects) && image.topic(topic).is_none()
-    };
+    let is_added =
+        |topic: &&str| selection.adds_topic(topic, previous.as_ref()) && image.topic(topic).is_none();
     let mut lines = Vec::new();
     for group in source_groups.iter().filter(|group| !group.has_members && running_here.contains(&group.id)) {
         let topics = SortedSet::from_iter(group.offsets.iter().map(|it| it.topic.as_str()).filter(is_added));

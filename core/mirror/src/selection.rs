@@ -110,6 +110,12 @@ impl MirrorSelection {
         self.vendor_unless_named(name, has_mirror_maker).map_or(TopicDecision::Copied, TopicDecision::Vendor)
     }
 
+    /// Whether this selection copies `topic`, and the mirror's `previous` selection does not.
+    pub fn adds_topic(&self, topic: &str, previous: Option<&Self>) -> bool {
+        let selects = |selection: &Self| selection.decide_topic(topic, false) == TopicDecision::Copied;
+        selects(self) && !previous.is_some_and(selects)
+    }
+
     /// Returns the findings that keep the mirror from catching up: a topic that `--topics` names literally cannot be
     /// copied, or a selected topic is already writable and lacks records, or its name is taken here, or the mirror is
     /// paused and has not created it.

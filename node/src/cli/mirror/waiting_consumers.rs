@@ -7,7 +7,7 @@ use super::controller;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::selection::{MirrorSelection, TopicDecision};
+use highwater_mirror::selection::MirrorSelection;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::subscribers::subscriptions;
@@ -30,11 +30,7 @@ pub(super) async fn check_none_wait(
     let metadata =
         client.refresh(None).await.map_err(|error| CliError::call("the topics cannot be listed", &error))?;
     let existing = SortedSet::from_iter(metadata.topics.into_iter().filter_map(|topic| topic.name));
-    let is_added = |topic: &&String| {
-        let selects =
-            |selection: &MirrorSelection| selection.decide_topic(topic, false) == TopicDecision::Copied;
-        selects(selection) && !previous.is_some_and(selects) && !existing.contains(*topic)
-    };
+    let is_added = |topic: &&String| selection.adds_topic(topic, previous) && !existing.contains(*topic);
     let mut waiting = Vec::new();
     for (group, subscription) in &groups {
         let matched = selection.named_topics.iter().filter(|topic| subscription.includes(topic));
