@@ -9,6 +9,7 @@
 //! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
 //! | [`ownership`] | which cluster controls an ACL or a subject | the active controller |
+//! | [`registry_settings`] | which other global settings of the schema registry need a decision | the active controller |
 //! | [`schema_levels`] | which compatibility levels are the target's own | the active controller |
 //! | [`offsets`], [`share_usage`] | which group offsets are copied | the active controller |
 //! | [`rollback`], [`saved_offsets`] | which group offsets outlive a deleted copy | the active controller |
@@ -43,6 +44,7 @@ pub mod plan;
 pub mod promotion;
 pub mod promotion_points;
 pub mod readers;
+pub mod registry_settings;
 pub mod restore_window;
 pub mod rollback;
 pub mod saved_offsets;

@@ -1,5 +1,4 @@
 //! Decides whether a compatibility level in the target's schema registry is a mirror's copy or a local change.
-//! Also reports the registry's other global settings.
 //!
 //! A *scope* is a subject, a context, or the empty string for the whole registry. The source's history records the level
 //! that mirrors have given to each scope. A scope without an entry has got none.
@@ -132,40 +131,6 @@ impl LevelDifference {
         );
         MirrorFinding::new(FindingVerdict::Note, text).with_topics(topic).needing(Decision::Schemas)
     }
-}
-
-/// A global setting of the registry, other than its compatibility level, that differs after a copy.
-#[derive(Debug)]
-pub struct GlobalSettingDifference {
-    /// The setting's name, such as `normalize`.
-    pub name: String,
-    /// The target's value as JSON, if it has one.
-    pub target: Option<String>,
-    /// The source's value as JSON, if it has one.
-    pub source: Option<String>,
-}
-
-impl GlobalSettingDifference {
-    /// Returns the finding that requires the operator to change or accept the setting.
-    pub fn finding(&self) -> MirrorFinding {
-        let [target, source] =
-            [&self.target, &self.source].map(|value| value.as_deref().unwrap_or("not set"));
-        let text = format!(
-            "The schema registry's global setting {} is {target} here, and {source} at the source, so producers may not find \
-             or register their schemas as before. `PUT /config` changes it here, and `PUT /config/SUBJECT` for one subject.",
-            self.name
-        );
-        MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
-    }
-}
-
-/// Requires a decision about a registry `mode` that would keep producers from registering schemas once they have moved.
-pub fn registry_mode_finding(mode: &str) -> MirrorFinding {
-    let sentence = format!(
-        "Only this cluster's schema registry has the mode {mode}, in which producers cannot register schemas. Run \
-         `highwater schema mode --set READWRITE` here."
-    );
-    MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Schemas)
 }
 
 #[cfg(test)]

@@ -16,14 +16,13 @@ use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
 pub use highwater_mirror::promotion::NewerVersions;
+pub use highwater_mirror::registry_settings::GlobalSettingDifference;
+use highwater_mirror::registry_settings::registry_mode_finding;
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
     deferred_conflict_finding, deleted_subjects_finding, target_only_subjects_finding, unresolved_ids_finding,
 };
-use highwater_mirror::schema_levels::registry_mode_finding;
-pub use highwater_mirror::schema_levels::{
-    CopiedLevels, GlobalSettingDifference, LevelDifference, LevelDifferenceCause, ScopeLevel,
-};
+pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
 use highwater_mirror::selection::is_topic_left_out;
 use std::pin::Pin;
 use std::sync::Arc;
