@@ -140,14 +140,17 @@ impl TargetTopic<'_> {
     pub(crate) fn has_lost_setting(&self, settings: &ConfigMap, name: &str, value: &str) -> bool {
         let Some(current) = self.effective_value(settings, name) else { return false };
         match SettingRule::for_setting(name, self.has_local_retention, self.options) {
-            SettingRule::Follows if name.starts_with("retention.") => is_lower_limit(&current, value),
+            SettingRule::Follows | SettingRule::Excluded if name.starts_with("retention.") => {
+                is_lower_limit(&current, value)
+            }
             // The deleted copy had this policy from the source, which may have changed it since.
             SettingRule::Once if name == CLEANUP_POLICY => false,
             SettingRule::IncreaseOnly => is_lower_limit(&current, value),
-            SettingRule::Follows | SettingRule::Once => !is_equivalent(&current, value),
-            SettingRule::Excluded | SettingRule::Local => {
-                !settings.contains_key(name) && !is_equivalent(&current, value)
+            // An exclusion keeps the value that was copied before it, so a value is no sign of the operator's choice.
+            SettingRule::Follows | SettingRule::Once | SettingRule::Excluded => {
+                !is_equivalent(&current, value)
             }
+            SettingRule::Local => !settings.contains_key(name) && !is_equivalent(&current, value),
         }
     }
 

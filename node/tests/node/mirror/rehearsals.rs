@@ -250,3 +250,20 @@ fn a_group_setting_from_before_a_rollback_needs_a_decision() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn excluding_a_saved_setting_does_not_count_as_restoring_it() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --config retention.ms=86400000 --config max.message.bytes=2000000");
+        let saved = "--config max.message.bytes=5000000 --config retention.ms=864000000";
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.run_ok(&format!("topic alter orders {saved}"));
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        new.run_ok("mirror create old --exclude-settings retention.ms,max.message.bytes --wait");
+        new.assert_output("mirror promote old", 1, saved);
+        new.run_ok(&format!("topic alter orders {saved}"));
+        new.run_ok("mirror promote old");
+    });
+}
