@@ -11,7 +11,8 @@ use crate::settings::TargetTopic;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
-    ConfigResource, CopiedRule, MetadataImage, MirrorPhase, Record, SettingRule, SourceRecord,
+    ConfigResource, CopiedRule, MetadataImage, MirrorOptions, MirrorPhase, Record, SettingRule, SourceRecord,
+    is_lower_limit,
 };
 use highwater_core::text::shell_quote;
 
@@ -21,7 +22,7 @@ fn setting_record(cluster_id: &str, topic: &str, (name, value): (&str, &str), is
 }
 
 /// Plans to save the settings of `topics`, which are about to be deleted. A setting that an earlier deletion has
-/// saved stays, unless the topic has another value for it.
+/// saved stays, unless the topic's value supersedes it.
 pub fn save(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
     let mut records = Vec::new();
     for &id in topics {
@@ -29,12 +30,23 @@ pub fn save(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
         let mut own = image.config(&ConfigResource::Topic(id)).clone();
         own.retain(|name, _| may_be_own_setting(image, id, name));
         let saved = image.mirrors().history().saved_settings(&cluster_id, &topic);
+        own.retain(|name, value| {
+            saved.iter().all(|(other, earlier)| other != name || supersedes(name, value, earlier))
+        });
         let replaced = saved.into_iter().filter(|(name, _)| own.contains_key(*name));
         records.extend(replaced.map(|setting| setting_record(&cluster_id, &topic, setting, false)));
         records
             .extend(own.iter().map(|(name, value)| setting_record(&cluster_id, &topic, (name, value), true)));
     }
     records
+}
+
+/// Whether a copy's `value` replaces the `earlier` one, about which the operator has not decided yet. Unless the setting is
+/// never copied, the value may be the source's, which the next copy gets anyway.
+fn supersedes(name: &str, value: &str, earlier: &str) -> bool {
+    let is_never_copied =
+        SettingRule::for_setting(name, false, &MirrorOptions::default()) == SettingRule::Local;
+    is_never_copied || (name.starts_with("retention.") && is_lower_limit(earlier, value))
 }
 
 /// The options of a deleted mirror are unknown, so any setting of its topics may have been excluded. After a

@@ -267,3 +267,20 @@ fn excluding_a_saved_setting_does_not_count_as_restoring_it() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn a_saved_retention_outlives_an_attempt_that_lacks_it() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --config retention.ms=86400000");
+        let create = format!("mirror create old --from {} --wait", old.address);
+        let delete = "mirror delete old --delete-topics --execute";
+        new.run_ok(&format!("{create} --keep-longer"));
+        new.run_ok("topic alter orders --config retention.ms=864000000");
+        new.run_ok(delete);
+        new.run_ok(&create);
+        new.run_ok("mirror create old --keep-longer --wait");
+        new.run_ok(delete);
+        new.run_ok(&format!("{create} --keep-longer"));
+        new.assert_output("config get --topic orders", 0, "864000000");
+    });
+}
