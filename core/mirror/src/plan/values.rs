@@ -1,8 +1,8 @@
 //! Plans the copying of quotas and group settings. The mirror records each value that it copies, so that it can
 //! recognise and keep a value that an operator set in the target.
 
-use super::compile_exclusion;
 use super::follow::SyncDraft;
+use super::{compile_exclusion, format_name_list};
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
@@ -51,7 +51,11 @@ impl SyncDraft<'_> {
         let of_siblings = self.selected_keys(copied_by_siblings.keys().cloned());
         let keys =
             source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers).chain(&of_siblings);
-        for key in SortedSet::from_iter(keys) {
+        let keys = SortedSet::from_iter(keys);
+        if catalog.quotas.is_some() && topics.is_copying() {
+            self.findings.extend(self.target_only_quotas_finding(&keys));
+        }
+        for key in keys {
             let is_read = match key.0 {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
                 ValueOwner::Group(_) => catalog.group_settings.is_some(),
@@ -107,6 +111,23 @@ impl SyncDraft<'_> {
                 self.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, name, text));
             }
         }
+    }
+
+    /// Names the quotas of the target that are not among the `compared` values. Without a history, those of a trial look
+    /// like the operator's own.
+    fn target_only_quotas_finding(&self, compared: &SortedSet<&ValueKey>) -> Option<MirrorFinding> {
+        let is_target_only =
+            |key: &ValueKey| !compared.contains(&key) && !self.options.excluded_settings.contains(&key.1);
+        let quotas = self.quota_keys().filter(is_target_only);
+        let quotas = Vec::from_iter(quotas.map(|(owner, name)| describe_value(&owner, &name)));
+        (!quotas.is_empty()).then(|| {
+            let sentence = format!(
+                "Only this cluster has these quotas, which also apply to the clients that move here: {}. If one is from \
+                 a trial, `kafka-configs.sh` removes it.",
+                format_name_list(&quotas)
+            );
+            MirrorFinding::new(FindingVerdict::Note, sentence)
+        })
     }
 
     /// Requires a decision about a copied value that is still in effect, although the mirror now leaves it out.
@@ -267,7 +288,13 @@ impl SyncDraft<'_> {
                     .findings
                     .push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
             }
-            (FindingVerdict::Excluded, format!("{difference}. What is set here wins."))
+            let command = alter_command(key, source_value);
+            (
+                FindingVerdict::Note,
+                format!(
+                    "{difference}. What is set here wins. To apply the source's value, run `{command}` here."
+                ),
+            )
         } else if may_be_in_use && target_value.is_some() {
             let command = alter_command(key, source_value);
             return self.findings.push(withheld_change_finding(&difference, &command, topics));

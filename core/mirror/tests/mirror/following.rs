@@ -249,3 +249,20 @@ fn a_new_topic_has_its_settings_in_the_same_batch() {
             .compact
     );
 }
+
+#[test]
+fn a_note_names_each_quota_that_the_target_has_on_its_own() {
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
+    let entity = QuotaEntity(vec![("user".to_owned(), None)]);
+    let key = "producer_byte_rate".to_owned();
+    let record = Record::ClientQuota { entity: entity.clone(), key: key.clone(), value: Some(100.0) };
+    fixture.commit(Ok((vec![record], Vec::new())));
+    for (source_rate, expected) in
+        [(None, "Only this cluster has these quotas"), (Some(5.0), "What is set here wins")]
+    {
+        let quotas =
+            Some(source_rate.map(|rate| ((entity.clone(), key.clone()), rate)).into_iter().collect());
+        let findings = fixture.follow(&SourceCatalog { quotas, ..fixture.source.catalog() }).join("\n");
+        assert!(findings.contains(expected), "{findings}");
+    }
+}

@@ -95,7 +95,11 @@ fn a_quota_that_only_the_target_has_needs_a_decision_after_a_rehearsal() {
         &mut fixture,
         vec![Record::ClientQuota { entity, key: "producer_byte_rate".to_owned(), value: Some(1024.0) }],
     );
-    assert!(!fixture.follow(&catalog).join("\n").contains("producer_byte_rate"));
+    let findings = fixture.follow(&catalog).join("\n");
+    assert!(
+        findings.contains("Only this cluster has these quotas") && !findings.contains("--accept"),
+        "{findings}"
+    );
     let repeated = MirrorRecord::Rule(MIRROR_NAME.to_owned(), CopiedRule::RepeatedCopy, true);
     commit_records(&mut fixture, vec![Record::Mirror(repeated)]);
     let findings = fixture.follow(&catalog).join("\n");

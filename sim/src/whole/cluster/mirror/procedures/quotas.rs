@@ -7,7 +7,7 @@ use super::super::policies::quota_request;
 use super::session::OperatorSession;
 use super::{Checked, check_equal};
 use highwater_core::metadata::{ConfigResource, MetadataImage, QuotaEntity, resource_type};
-use highwater_mirror::finding::FindingVerdict::{self, Differs, Excluded, Note};
+use highwater_mirror::finding::FindingVerdict::{self, Differs, Note};
 
 const TOPIC: &str = "quota-a";
 const GROUP: &str = "quota-readers";
@@ -99,7 +99,7 @@ impl ValueModel {
             return None;
         }
         if self.source.is_none() && self.copied.is_none() {
-            // The mirror neither changes nor reports a value that only the target has.
+            // The mirror does not compare a value that only the target has. One note lists such quotas.
             return None;
         }
         if self.target == self.source {
@@ -109,7 +109,7 @@ impl ValueModel {
             return None;
         }
         match mode {
-            _ if self.target != self.copied => Some((Excluded, "What is set here wins")),
+            _ if self.target != self.copied => Some((Note, "What is set here wins")),
             CopyMode::Paused => Some((Differs, "the copy is paused")),
             CopyMode::AddOnly if self.target.is_some() => Some((Note, "the mirror only adds")),
             CopyMode::AddOnly if matches!(self.key, ValueKey::Quota(..)) => Some((Note, "could throttle")),
@@ -133,6 +133,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.mirror.topics = format!("{TOPIC}|{DEAD_LETTER_TOPIC}");
     session.mirror.should_copy_rules = true;
     session.findings.tolerate("no ACL here lets anybody write");
+    session.findings.tolerate("Only this cluster has these quotas");
     session.define().await?;
     report_unusable_settings(session).await?;
 
