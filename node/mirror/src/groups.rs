@@ -517,7 +517,8 @@ fn no_such_group_error(
 ) -> MirrorRejection {
     MirrorRejection::invalid(match findings.iter().find(|finding| finding.verdict.blocks_promotion()) {
         _ if !is_selected => format!(
-            "The mirror leaves the group {id} out. `create` with --groups or --no-exclusions changes that."
+            "The mirror leaves the group {id} out. `create` with --end-exclusion ends an exclusion, and \
+             with --groups selects other groups."
         ),
         Some(finding) => finding.to_string(),
         None => format!(

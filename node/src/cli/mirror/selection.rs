@@ -186,7 +186,11 @@ pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result
             )));
         }
         let mut exclusions = patterns.into_iter().flat_map(|pattern| alternatives(pattern));
-        if exclusions.any(|it| !it.is_empty() && matches(&alternative(part), &it.replace("\\.", "."))) {
+        // `--exclude-acls` accepts a user with or without its type.
+        let other_spelling = part.strip_prefix("User:").map_or_else(|| format!("User:{part}"), str::to_owned);
+        let is_overlapping =
+            |it: &str| !it.is_empty() && matches(&alternative(part), &it.replace("\\.", "."));
+        if matches(&options.excluded_acls, &other_spelling) || exclusions.any(is_overlapping) {
             return Err(CliError::new(format!("{problem}\n  name each exclusion as it is listed")));
         }
         note(problem);

@@ -194,6 +194,7 @@ fn a_later_stage_ends_earlier_exclusions_only_by_name() {
         assert!(!acls.contains("legacy") && !acls.contains("CN=ann"), "{acls}");
         new.assert_output("mirror create old --end-exclusion legacy", 1, "end the pattern that matches it");
         new.assert_output("mirror create old --end-exclusion l*", 1, "name each exclusion as it is listed");
+        new.assert_output("mirror create old --end-exclusion User:legacy", 1, "as it is listed");
         new.run_ok("mirror create old --end-exclusion CN=ann,O=shop --wait");
         assert!(new.run_ok("acl list").contains("CN=ann,O=shop"));
     });
