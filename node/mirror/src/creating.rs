@@ -91,8 +91,10 @@ impl MirrorService {
             (!removed.is_empty()).then(|| format!("These ACLs are removed here: {}.", removed.join(", "))),
         );
         let added = plan::acls_only_in(&self.host.image(), &image);
-        let is_first_attempt =
-            image.mirrors().get(name).is_none() && !image.mirrors().has_migrated_from(&mirror.cluster_id);
+        // A topic may stem from a stage whose history an operator has forgotten.
+        let is_first_attempt = image.mirrors().get(name).is_none()
+            && !image.mirrors().has_migrated_from(&mirror.cluster_id)
+            && image.topics().all(|topic| topic.is_internal());
         if !is_first_attempt && !added.is_empty() {
             notes.push(format!("These ACLs are added here: {}.", plan::format_name_list(&added)));
         }
@@ -101,7 +103,10 @@ impl MirrorService {
             notes.push(format!("These settings are changed here: {}.", plan::format_name_list(&changed)));
         }
         let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);
-        let findings = [findings, merge_findings(saved)].concat();
+        let mut findings = [findings, merge_findings(saved)].concat();
+        if !crate::schemas::should_copy_schemas(&self.host.image(), name) {
+            findings.extend(mirror.schemas_url.as_deref().map(crate::schemas::copy_ended_finding));
+        }
         if self.host.image().mirrors().topics_of(name).next().is_none() {
             notes.splice(..0, empty_mirror_reason(&findings));
         }

@@ -234,7 +234,7 @@ impl MirrorService {
     }
 }
 
-fn copy_ended_finding(url: &str) -> MirrorFinding {
+pub(crate) fn copy_ended_finding(url: &str) -> MirrorFinding {
     let sentence = format!(
         "Schemas are no longer copied or compared, because all topics are writable here. If the source has \
          registered more since then, `highwater schema import --from {url} --merge` imports them."

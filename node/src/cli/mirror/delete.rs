@@ -27,6 +27,8 @@ use serde::Serialize;
 const LOST_OFFSETS_PREFIX: &str = "These groups work here, and lose their offsets in the deleted topics: ";
 const SCHEMAS_STAY: &str = "Schemas stay, including the versions that were registered here. After a rollback, \
     `highwater schema delete SUBJECT VERSION --permanent` removes a trial's version, unless records still need it.";
+const NO_COPY_DELETED: &str = "--delete-topics finds no copy to delete; a promoted topic stays until `highwater topic \
+    delete TOPIC` here";
 const UNKNOWN_HISTORY: &str = "The controller does not say whether it saves the source's history. That needs level 8 \
     in `highwater cluster features`.";
 
@@ -119,6 +121,9 @@ async fn delete(client: &Client, args: &DeleteArgs) -> Result<Deleted, CliError>
         notes.extend(stranded);
     }
     drop_superseded_loss(notes);
+    if args.delete_topics && deleted.deleted_topics.is_empty() && deleted.kept_topics.is_empty() {
+        note(NO_COPY_DELETED);
+    }
     if known.is_some_and(|status| status.mirror.schemas_url.is_some()) {
         notes.push(SCHEMAS_STAY.to_owned());
     }

@@ -679,3 +679,14 @@ fn enable_normalization(broker: &Broker) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(registry.set_config("", Some(&config))).unwrap();
 }
+
+#[test]
+fn repeating_create_after_the_last_promotion_says_that_it_copies_no_schemas() {
+    let source = broker();
+    let target = broker();
+    source.run("topic create orders").ok();
+    mirror(&source, &target, "100ms");
+    target.run("mirror promote old").ok();
+    let repeated = target.run(&format!("mirror create old --schemas {}", url(&source)));
+    assert!(repeated.ok().contains("Schemas are no longer copied"), "{}", repeated.out);
+}

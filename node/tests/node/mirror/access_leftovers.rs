@@ -192,3 +192,18 @@ fn a_mirror_that_stops_reading_acls_names_the_administrators_that_it_copied() {
         new.assert_output("mirror verify old", 0, unknown);
     });
 }
+
+#[test]
+fn a_stage_after_forget_names_the_acls_that_it_adds() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        let grant = "--user ann --operation read --group billing";
+        old.run_ok(&format!("acl allow {grant}"));
+        complete_stage(old, new, "orders");
+        new.run_ok(&format!("acl remove {grant}"));
+        let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
+        new.run_ok(&format!("mirror forget {cluster_id} --execute"));
+        let create = format!("mirror create old --from {} --topics refunds", old.address);
+        new.assert_output(&create, 0, "These ACLs are added here: allow read on");
+    });
+}

@@ -205,6 +205,7 @@ fn a_promoted_rehearsal_passes_neither_as_rolled_back_nor_as_copied_again() {
             "these topics are writable: orders",
         );
         new.run_ok("mirror delete old");
+        new.assert_output("mirror delete old --delete-topics --execute", 0, "a promoted topic stays");
         new.assert_output(
             &format!("mirror create old --from {}", old.address),
             0,
