@@ -538,7 +538,12 @@ impl<'a> TargetOffsets<'a> {
         let may_run_at_source = pair.group.has_members || self.image.mirrors().is_standby(self.mirror);
         if has_other_topics && !may_run_at_source && !pair.is_writable() && !pair.target.offsets.is_empty() {
             let reset = reset_advice(&pair.group.id, pair.topic_name, &pair.target.offsets);
-            return format!("`group reset-offsets` at the source keeps these. There, {reset}");
+            let cost = if pair.first_lagging_partition().is_some() {
+                ", but the group then reads records again"
+            } else {
+                ""
+            };
+            return format!("`group reset-offsets` at the source keeps these{cost}. There, {reset}");
         }
         let id = shell_quote(&pair.group.id);
         let mut keep =
