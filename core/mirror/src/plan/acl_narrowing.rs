@@ -52,9 +52,9 @@ pub(super) fn opens_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
 }
 
 impl SyncDraft<'_> {
-    /// Reports an administrator's `grant` that the source has revoked while no topic is being copied. The user may be
-    /// dismissed, or may be the target's only administrator. No `promote` may follow that asks for a decision,
-    /// so `verify` must fail.
+    /// Reports an administrator's `grant` that the source has revoked while the mirror is paused, or copies no topic. The
+    /// user may be dismissed, or may be the target's only administrator. No `promote` may follow that asks for a
+    /// decision, so `verify` must fail.
     pub(super) fn revoked_administrator_finding(&self, grant: &Acl) -> MirrorFinding {
         let is_last_acl = enclosing(&self.image().security().acls, grant).all(|acl| acl == grant);
         let prerequisite = if is_last_acl && Authorizer::is_open_by_default(self.context.static_config) {

@@ -207,3 +207,19 @@ fn a_stage_after_forget_names_the_acls_that_it_adds() {
         new.assert_output(&create, 0, "These ACLs are added here: allow read on");
     });
 }
+
+#[test]
+fn a_paused_mirror_is_not_deleted_while_a_revoked_administrator_stays() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old orders");
+        new.run_ok("mirror pause old");
+        let revoke = "acl remove --user eve --operation alter --cluster";
+        let delete = "mirror delete old --delete-topics --execute";
+        old.run_ok(revoke);
+        new.assert_output(delete, 1, "its user still administers this cluster");
+        new.run_ok(revoke);
+        new.run_ok(delete);
+    });
+}
