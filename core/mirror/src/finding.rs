@@ -254,7 +254,7 @@ impl MirrorFinding {
     }
 
     /// Whether this finding names selected topics that a paused mirror has not created.
-    pub(crate) fn is_missing_while_paused(&self) -> bool {
+    pub fn is_missing_while_paused(&self) -> bool {
         self.text.strip_prefix(ONLY_AT_SOURCE).is_some_and(|rest| rest.starts_with(COPY_PAUSED))
     }
 

@@ -22,10 +22,14 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
 const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
 
-/// Returns the mirror once it has caught up.
+/// Returns the mirror once it has caught up. Fails if a pause keeps it from creating a copy.
 pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
     // The source may have topics and partitions that the last round has not seen.
     let compared = controller::compared(client, "status", scope).await?;
+    let findings = within(&compared.findings(), &scope.topics);
+    if let Some(missing) = findings.iter().find(|finding| finding.is_missing_while_paused()) {
+        return Err(CliError::new(format!("the copy cannot catch up: {missing}")));
+    }
     Ok(MirrorView::of(&until_caught_up_with(client, scope, &compared).await?))
 }
 

@@ -285,3 +285,17 @@ fn a_saved_retention_outlives_an_attempt_that_lacks_it() {
         new.assert_output("config get --topic orders", 0, "864000000");
     });
 }
+
+#[test]
+fn waiting_for_a_paused_mirror_fails_if_a_topic_has_no_copy() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders");
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror pause old");
+        new.run_ok("topic delete orders");
+        new.assert_output("mirror status old --wait", 1, "the copy cannot catch up: orders");
+        new.run_ok("mirror resume old");
+        new.run_ok("mirror status old --wait");
+    });
+}
