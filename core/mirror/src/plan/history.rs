@@ -59,14 +59,11 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
     for rule in history.rules_of(cluster_id) {
         match rule {
             CopiedRule::Acl(acl) | CopiedRule::RevokedGrant(acl) if !image.security().acls.contains(acl) => {
-                // The user of such a grant could give itself access to the promoted topics.
-                let is_cluster_grant =
-                    acl.resource_type == ResourceType::Cluster && acl.permission == Permission::Allow;
-                if is_cluster_grant && topics.has_topic_in_use() {
-                    report(
-                        "Grants on the cluster that stay revoked while a promoted topic exists",
-                        acl.to_string(),
-                    );
+                // Such a grant may cover the cluster, or the groups and transactional ids of the promoted topics' clients.
+                let is_broad_grant =
+                    acl.resource_type != ResourceType::Topic && acl.permission == Permission::Allow;
+                if is_broad_grant && topics.has_topic_in_use() {
+                    report("Grants that stay revoked while a promoted topic exists", acl.to_string());
                     let revoked = CopiedRule::RevokedGrant(acl.clone());
                     if *rule == revoked {
                         continue;

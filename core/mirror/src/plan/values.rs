@@ -347,6 +347,9 @@ impl SyncDraft<'_> {
             ValueOwner::Clients(_) => {
                 topics.has_topic_in_use().then_some("A new quota could throttle the clients that have moved")
             }
+            ValueOwner::Group(_) if topics.forgotten_promotions().next().is_some() => {
+                Some("The group may run here since a stage whose history is forgotten")
+            }
             ValueOwner::Group(id) => self
                 .was_group_excluded(id)
                 .then_some("The group was in --exclude-groups when an earlier stage moved, and may run here"),

@@ -194,17 +194,22 @@ fn a_mirror_that_stops_reading_acls_names_the_administrators_that_it_copied() {
 }
 
 #[test]
-fn a_stage_after_forget_names_the_acls_that_it_adds() {
+fn a_stage_after_forget_names_the_acls_that_it_adds_and_undoes_no_removal() {
     with_pair(start_with_acls, |old, new| {
         create_topics(old);
         let grant = "--user ann --operation read --group billing";
         old.run_ok(&format!("acl allow {grant}"));
+        old.run_ok(&format!("group alter workers --config {LIMIT}=2"));
         complete_stage(old, new, "orders");
         new.run_ok(&format!("acl remove {grant}"));
+        new.run_ok(&format!("group alter workers --unset {LIMIT}"));
         let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
         new.run_ok(&format!("mirror forget {cluster_id} --execute"));
+        old.run_ok("acl allow --user bob --operation read --topic refunds");
         let create = format!("mirror create old --from {} --topics refunds", old.address);
         new.assert_output(&create, 0, "These ACLs are added here: allow read on");
+        assert!(!new.run_ok("acl list").contains("User:ann"));
+        new.assert_output("mirror promote old", 1, "is not set here, and 2 at the source");
     });
 }
 
