@@ -117,14 +117,18 @@ impl JsonWebKey {
     }
 
     fn has_signed(&self, algorithm: &str, message: &str, signature: &str) -> bool {
-        let Some(signature) = decode(signature) else { return false };
         let message = message.as_bytes();
+        let canonical = BASE64_URL_SAFE_NO_PAD.decode(signature).ok();
         match &self.material {
-            KeyMaterial::Rsa(key) => rsa_parameters(algorithm)
-                .is_some_and(|parameters| key.verify(parameters, message, &signature).is_ok()),
-            KeyMaterial::Curve(key) => key.verify(message, &signature).is_ok(),
-            KeyMaterial::P521(key) => p521::ecdsa::Signature::from_slice(&signature)
-                .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
+            KeyMaterial::Rsa(key) => canonical
+                .zip(rsa_parameters(algorithm))
+                .is_some_and(|(signature, parameters)| key.verify(parameters, message, &signature).is_ok()),
+            KeyMaterial::Curve(key) => {
+                canonical.is_some_and(|signature| key.verify(message, &signature).is_ok())
+            }
+            KeyMaterial::P521(key) => decode(signature)
+                .and_then(|bytes| p521::ecdsa::Signature::from_slice(&bytes).ok())
+                .is_some_and(|signature| key.verify(message, &signature).is_ok()),
         }
     }
 }

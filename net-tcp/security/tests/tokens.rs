@@ -58,6 +58,13 @@ fn each_rsa_algorithm_verifies_only_its_own_signature() {
 }
 
 #[test]
+fn an_rsa_signature_with_padding_is_refused() {
+    let keys: Value = serde_json::from_str(KEYS).unwrap();
+    let error = validate_user(&keys, &format!("{}==", TOKEN.trim())).unwrap_err();
+    assert_eq!(error, "the token's signature is wrong");
+}
+
+#[test]
 fn es256_and_es384_verify_only_their_own_signatures() {
     let random = SystemRandom::new();
     for (name, curve, algorithm) in [
