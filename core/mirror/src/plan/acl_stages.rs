@@ -385,20 +385,23 @@ impl SyncDraft<'_> {
             && topics.covered_by(acl, TopicOrigin::Copied).is_empty()
     }
 
+    fn exclusions_of_deleted_mirrors(&self) -> Vec<Pattern> {
+        let history = self.image().mirrors().history();
+        history.acl_exclusions(&self.mirror.cluster_id).filter_map(compile_exclusion).collect()
+    }
+
     pub(super) fn exclusions_of_other_stages(&self) -> Vec<Pattern> {
         let mirrors = self.image().mirrors();
-        let deleted = mirrors.history().acl_exclusions(&self.mirror.cluster_id).map(compile_exclusion);
-        let existing =
-            mirrors.siblings(self.name).map(|it| compile_exclusion(&mirrors.options(it).excluded_acls));
-        deleted.chain(existing).flatten().collect()
+        let existing = mirrors
+            .siblings(self.name)
+            .filter_map(|it| compile_exclusion(&mirrors.options(it).excluded_acls));
+        self.exclusions_of_deleted_mirrors().into_iter().chain(existing).collect()
     }
 
     /// Reports the copied grants that are still in effect although a deleted mirror has excluded them, for example while it
     /// was paused.
     pub(super) fn report_excluded_leftovers(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
-        let history = self.image().mirrors().history();
-        let exclusions =
-            Vec::from_iter(history.acl_exclusions(&self.mirror.cluster_id).filter_map(compile_exclusion));
+        let exclusions = self.exclusions_of_deleted_mirrors();
         for acl in source_acls.iter().filter(|acl| acl.permission == Permission::Allow) {
             let is_inherited = self.inherited_rules.contains(&CopiedRule::Acl(acl.clone()));
             if is_inherited
