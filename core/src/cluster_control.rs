@@ -35,7 +35,7 @@ pub enum ControlTarget {
 
 /// Encodes the arguments or the result of an operation.
 pub fn encode(payload: &impl Serialize) -> Bytes {
-    postcard::serialize_with_flavor(payload, Vec::new()).expect("control payloads always serialize").into()
+    postcard::to_vec(payload).expect("control payloads always serialize").into()
 }
 
 /// Decodes the arguments or the result of an operation. Returns `None` if they are malformed.

@@ -352,7 +352,7 @@ impl BrokerReply {
 }
 
 fn encode<M: Serialize>(message: &M) -> Vec<u8> {
-    postcard::serialize_with_flavor(message, Vec::new()).expect("broker messages always serialize")
+    postcard::to_vec(message).expect("broker messages always serialize")
 }
 
 fn decode<M: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<M, MessageError> {

@@ -74,8 +74,7 @@ fn read_checksummed<T: DeserializeOwned>(file: &dyn DiskFile) -> Option<T> {
 }
 
 fn encode_checksummed(value: &impl Serialize) -> Vec<u8> {
-    let body =
-        postcard::serialize_with_flavor(value, Vec::new()).expect("postcard can encode every point and fork");
+    let body = postcard::to_vec(value).expect("postcard can encode every point and fork");
     [&crc32c(&body).to_be_bytes()[..], &body].concat()
 }
 
