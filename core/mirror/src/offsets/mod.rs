@@ -9,6 +9,7 @@ mod activity;
 mod attach;
 mod deleted;
 mod excluded;
+mod moved;
 mod standby;
 mod trimmed;
 mod unmatched;
@@ -16,7 +17,6 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
-use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
@@ -24,16 +24,13 @@ use crate::rollback::{
     conflict_from_history, is_idle_at_source, is_restored, outdated_source_entry,
     save_unreached_source_offsets,
 };
-use crate::saved_offsets::{list_offsets, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
-use activity::{GroupActivity, SourcePresence, TargetOffsetChange};
+use activity::{GroupActivity, SourcePresence};
 use excluded::StageExclusions;
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{
-    MetadataImage, MirrorPhase, MirrorTopic, OffsetConflict, OffsetConflicts, Record,
-};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, OffsetConflicts, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::text::shell_quote;
 
@@ -420,177 +417,6 @@ impl<'a> TargetOffsets<'a> {
         if desired.iter().any(|it| differs(&it)) { desired } else { Vec::new() }
     }
 
-    /// Checks whether a group that is active on this topic in the target may skip records or lags behind its
-    /// source offsets. Records any such problem, and the group's status, in `comparison`.
-    fn check_moved_group(
-        &self,
-        pair: &GroupTopicOffsets<'_>,
-        activity: GroupActivity,
-        comparison: &mut OffsetComparison,
-    ) {
-        let group = pair.group;
-        let key = (group.id.clone(), pair.topic_name.to_owned());
-        let has_members = self.groups.get(&group.id).is_some_and(|target_group| target_group.has_members);
-        let ahead = pair.first_partition_ahead();
-        let conflict = ahead.and(activity.next_conflict(comparison.conflicts.remove(&key), has_members));
-        let presence =
-            if self.image.supports_redundancy() { ahead.and(activity.presence.to_conflict()) } else { None };
-        comparison.conflicts.extend(conflict.or(presence).map(|conflict| (key, conflict)));
-        if pair.source.is_empty() && conflict.is_none() {
-            return comparison.findings.extend(self.target_only_note(pair, has_members));
-        }
-        comparison.moved_groups.insert(group.id.clone());
-        let is_active = has_members
-            || matches!(activity.target_change, TargetOffsetChange::Advanced | TargetOffsetChange::Rewound);
-        let risk = conflict.map(describe_conflict).or_else(|| {
-            (group.has_members && !is_active).then_some("has worked here, and has members only at the source")
-        });
-        let remedy = if conflict.is_none() && !activity.has_returned && self.has_moved_permanently(pair) {
-            self.own_position_remedy(pair)
-        } else {
-            self.remedy_text(pair)
-        };
-        let finding = if let Some((partition, risk)) = ahead.zip(risk) {
-            pair.finding(
-                FindingVerdict::Differs,
-                partition,
-                &format!(" It {risk}, so it may skip records. {remedy}"),
-            )
-        } else if let Some(partition) = pair.first_lagging_partition() {
-            let (verdict, state) = if is_active && !activity.has_committed_at_source {
-                (FindingVerdict::Pending, "works")
-            } else {
-                (FindingVerdict::Differs, "has worked")
-            };
-            if self.is_rewound(pair, activity) {
-                pair.finding(
-                    FindingVerdict::Note,
-                    partition,
-                    " The topic has moved, so the offset here stays.",
-                )
-            } else if self.is_restored_behind_source(pair) {
-                let text =
-                    format!(" That is its position in the deleted copy, so it repeats records. {remedy}");
-                pair.finding(FindingVerdict::Note, partition, &text).needing(Decision::Offsets)
-            } else {
-                pair.finding(
-                    verdict,
-                    partition,
-                    &format!(" It {state} here, so its offsets do not follow. {remedy}"),
-                )
-            }
-        } else if group.has_members {
-            let text =
-                format!("the group {} has worked on it here, and has members at the source.", group.id);
-            activity.presence.mark(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
-        } else if ahead.is_some()
-            && (!has_members || activity.presence != SourcePresence::None)
-            && let Some(note) = self.trial_note(pair)
-        {
-            activity.presence.mark(note)
-        } else {
-            return;
-        };
-        comparison
-            .unsettled_groups
-            .extend((finding.verdict == FindingVerdict::Differs).then(|| group.id.clone()));
-        comparison.findings.push(finding);
-    }
-
-    /// Returns the note for a group that has read a copy, and has no offsets in that topic at the source. New consumers
-    /// are normal during a migration, so only its promotion reports them, and only if they have stopped.
-    fn target_only_note(&self, pair: &GroupTopicOffsets<'_>, has_members: bool) -> Option<MirrorFinding> {
-        let id = &pair.group.id;
-        let phase = &pair.mirror_topic?.phase;
-        let may_be_trial =
-            *phase == MirrorPhase::Promoting && !has_members && !is_restored(self.image, id, pair.topic_id);
-        if !may_be_trial || pair.first_partition_ahead().is_none() {
-            return None;
-        }
-        let text = format!(
-            "the group {id} has offsets here, but none at the source. If that was a trial, it may skip records: stop \
-             it, and run {} here.",
-            pair.discard_command()
-        );
-        Some(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
-    }
-
-    /// Returns the note for a group that is ahead in a copy. Restored offsets have their own note.
-    fn trial_note(&self, pair: &GroupTopicOffsets<'_>) -> Option<MirrorFinding> {
-        let id = &pair.group.id;
-        if pair.is_writable() || is_restored(self.image, id, pair.topic_id) {
-            return None;
-        }
-        // `promote` shows this note once the topic is writable, when `attach` skips it.
-        let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
-            reset_advice(id, pair.topic_name, &pair.source) + &list_offsets("The source has", &pair.source)
-        } else {
-            self.remedy_text(pair)
-        };
-        let text =
-            format!("the group {id} has read further here than at the source. If that was a trial, {remedy}");
-        Some(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
-    }
-
-    fn keep_advice(&self, pair: &GroupTopicOffsets<'_>) -> String {
-        // An exclusion would leave the group without offsets in the topics of later stages.
-        let has_other_topics = pair.group.offsets.iter().any(|it| it.topic != pair.topic_name);
-        let may_run_at_source = pair.group.has_members || self.image.mirrors().is_standby(self.mirror);
-        if has_other_topics && !may_run_at_source && !pair.is_writable() && !pair.target.offsets.is_empty() {
-            let reset = reset_advice(&pair.group.id, pair.topic_name, &pair.target.offsets);
-            let cost = if pair.first_lagging_partition().is_some() {
-                ", but the group then reads records again"
-            } else {
-                ""
-            };
-            return format!("`group reset-offsets` at the source keeps these{cost}. There, {reset}");
-        }
-        let id = shell_quote(&pair.group.id);
-        let mut keep =
-            format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
-        if pair.is_writable() {
-            keep += " An exclusion applies to all its topics. To decide later, name this stage's topics in `promote`.";
-        } else if has_other_topics {
-            keep += " An excluded group gets no offsets in its other topics either.";
-        }
-        keep
-    }
-
-    /// Returns the remedy for a topic that `attach` skips.
-    fn own_position_remedy(&self, pair: &GroupTopicOffsets<'_>) -> String {
-        if pair.group.is_share {
-            return self.remedy_text(pair);
-        }
-        format!(
-            "If it has returned to the source for this topic, {} gives it the source's offsets. Otherwise {}",
-            pair.discard_command(),
-            self.keep_advice(pair)
-        )
-    }
-
-    fn remedy_text(&self, pair: &GroupTopicOffsets<'_>) -> String {
-        let id = &pair.group.id;
-        let keep = self.keep_advice(pair);
-        if pair.group.is_share {
-            return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
-        }
-        format!(
-            "`highwater mirror attach {} {} --execute --topic {}` gives it the source's offsets, and {keep}",
-            self.mirror,
-            shell_quote(id),
-            pair.topic_name
-        )
-    }
-
-    fn share_remedy(&self, id: &str, topic: &str) -> String {
-        let id = shell_quote(id);
-        let condition =
-            if self.image.supports_redundancy() { "" } else { " after `highwater cluster features upgrade`" };
-        format!(
-            "`highwater group delete-offsets {id} --topic {topic}` gives it the source's offsets{condition}."
-        )
-    }
-
     /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which a
     /// planned `resume --truncate` drops permanently. `after` is the metadata with that plan applied.
     pub fn truncated_groups(&self, after: &MetadataImage) -> Vec<(String, String)> {
@@ -653,17 +479,6 @@ impl<'a> TargetOffsets<'a> {
             truncation.partition == id.partition && !old.truncations.contains(truncation)
         })?;
         (has_diverged || old.source_id != new.source_id).then_some(truncation.end_offset)
-    }
-}
-
-/// Returns what a group with this conflict has done, as the predicate of a sentence.
-const fn describe_conflict(conflict: OffsetConflict) -> &'static str {
-    match conflict {
-        OffsetConflict::BothSides | OffsetConflict::Unobserved => "has worked in both clusters",
-        OffsetConflict::Returned | OffsetConflict::LastSeenAtSource => {
-            "has worked here, and then at the source again"
-        }
-        OffsetConflict::Truncated => "has read records here that were dropped since",
     }
 }
 
