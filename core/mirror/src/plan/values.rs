@@ -29,68 +29,76 @@ struct CopiedValue {
     rule: CopiedRule,
 }
 
+/// The quotas and group settings that one round compares, by their origin.
+struct ComparedValues {
+    source: SortedMap<ValueKey, String>,
+    /// The values that this mirror has copied or inherited.
+    copied: SortedMap<ValueKey, CopiedValue>,
+    copied_by_siblings: SortedMap<ValueKey, CopiedValue>,
+    /// The keys that still have the value of another source.
+    leftovers: SortedSet<ValueKey>,
+}
+
 impl SyncDraft<'_> {
+    /// Plans the changes that make the target's quotas and group settings follow the source's, and reports the
+    /// differences that remain.
     pub(super) fn follow_values(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
-        let quotas = catalog.quotas.iter().flatten();
-        let quotas = quotas.map(|((entity, key), value)| {
-            ((ValueOwner::Clients(entity.clone()), key.clone()), value.to_string())
-        });
-        let settings = catalog.group_settings.iter().flatten();
-        let settings = settings
-            .map(|((group, key), value)| ((ValueOwner::Group(group.clone()), key.clone()), value.clone()));
-        let source_values: SortedMap<ValueKey, String> = quotas.chain(settings).collect();
-        let (copied, copied_by_siblings) =
-            (self.copied_values(&self.copied_rules), self.copied_values(&self.copied_by_siblings));
+        let values = ComparedValues {
+            source: source_values(catalog),
+            copied: self.copied_values(&self.copied_rules),
+            copied_by_siblings: self.copied_values(&self.copied_by_siblings),
+            leftovers: self.leftover_values(topics),
+        };
+        let keys = self.compared_keys(&values, topics);
+        if catalog.quotas.is_some() && topics.is_copying() {
+            self.findings.extend(self.target_only_quotas_finding(&keys));
+        }
+        for key in &keys {
+            if self.is_full() {
+                break;
+            }
+            let is_read = match key.0 {
+                ValueOwner::Clients(_) => catalog.quotas.is_some(),
+                ValueOwner::Group(_) => catalog.group_settings.is_some(),
+            };
+            if is_read && !self.options.excluded_settings.contains(&key.1) {
+                self.compare_value(key, &values, topics);
+            } else if let Some(copied) = values.copied.get(key) {
+                self.findings.extend(self.left_out_finding(key, copied, values.source.get(key), topics));
+            }
+        }
+    }
+
+    /// Returns the keys of `values`, and of the target's own values that may be left from a trial.
+    fn compared_keys(&self, values: &ComparedValues, topics: &TargetTopics) -> SortedSet<ValueKey> {
         let mut local =
             if self.may_have_trial_values(topics) { self.selected_group_settings() } else { Vec::new() };
         if self.is_source_promoted || self.copied_rules.contains(&CopiedRule::RepeatedCopy) {
             local.extend(self.quota_keys());
         }
-        local.retain(|key| !copied_by_siblings.contains_key(key));
-        let leftovers = self.leftover_values(topics);
-        let of_siblings = self.selected_keys(copied_by_siblings.keys().cloned());
-        let keys =
-            source_values.keys().chain(copied.keys()).chain(&local).chain(&leftovers).chain(&of_siblings);
-        let keys = SortedSet::from_iter(keys);
-        if catalog.quotas.is_some() && topics.is_copying() {
-            self.findings.extend(self.target_only_quotas_finding(&keys));
-        }
-        for key in keys {
-            let is_read = match key.0 {
-                ValueOwner::Clients(_) => catalog.quotas.is_some(),
-                ValueOwner::Group(_) => catalog.group_settings.is_some(),
-            };
-            if self.is_full() {
-                break;
-            }
-            if !is_read || self.options.excluded_settings.contains(&key.1) {
-                let source_value = source_values.get(key);
-                self.findings.extend(
-                    copied.get(key).and_then(|it| self.left_out_finding(key, it, source_value, topics)),
-                );
-                continue;
-            }
-            let target_value = self.current_value(key);
-            let was_removed_here = copied_by_siblings.contains_key(key) && target_value.is_none();
-            let is_own_copy = copied.get(key).map(|it| &it.value) == target_value.as_ref();
-            let is_siblings_copy = !copied.contains_key(key)
-                && copied_by_siblings.get(key).is_some_and(|it| Some(&it.value) == target_value.as_ref());
-            if is_siblings_copy {
-                self.findings.extend(sibling_value_finding(
-                    key,
-                    target_value.as_ref(),
-                    source_values.get(key),
-                ));
-            } else if was_removed_here && !copied.contains_key(key) {
-                self.record_copied_value(key, source_values.get(key), None);
-            } else if leftovers.contains(key)
-                && !is_own_copy
-                && target_value.as_ref() != source_values.get(key)
-            {
-                self.findings.push(leftover_finding(key, target_value.as_ref(), source_values.get(key)));
-            } else {
-                self.follow_value(key, source_values.get(key), copied.get(key), topics);
-            }
+        local.retain(|key| !values.copied_by_siblings.contains_key(key));
+        let of_siblings = self.selected_keys(values.copied_by_siblings.keys().cloned());
+        let known = values.source.keys().chain(values.copied.keys()).chain(&values.leftovers);
+        known.chain(&local).chain(&of_siblings).cloned().collect()
+    }
+
+    /// Follows the source's value of `key`, unless the target's value came from another mirror or another source.
+    fn compare_value(&mut self, key: &ValueKey, values: &ComparedValues, topics: &TargetTopics) {
+        let source_value = values.source.get(key);
+        let target_value = self.current_value(key);
+        let target_value = target_value.as_ref();
+        let own_copy = values.copied.get(key);
+        let siblings_copy = if own_copy.is_none() { values.copied_by_siblings.get(key) } else { None };
+        let is_leftover = values.leftovers.contains(key) && own_copy.map(|it| &it.value) != target_value;
+        if siblings_copy.is_some_and(|it| Some(&it.value) == target_value) {
+            self.findings.extend(sibling_value_finding(key, target_value, source_value));
+        } else if siblings_copy.is_some() && target_value.is_none() {
+            // An operator has removed the value. This record keeps it removed after the other mirror is deleted.
+            self.record_copied_value(key, source_value, None);
+        } else if is_leftover && target_value != source_value {
+            self.findings.push(leftover_finding(key, target_value, source_value));
+        } else {
+            self.follow_value(key, source_value, own_copy, topics);
         }
     }
 
@@ -115,9 +123,9 @@ impl SyncDraft<'_> {
 
     /// Names the quotas of the target that are not among the `compared` values. Without a history, those of a trial look
     /// like the operator's own.
-    fn target_only_quotas_finding(&self, compared: &SortedSet<&ValueKey>) -> Option<MirrorFinding> {
+    fn target_only_quotas_finding(&self, compared: &SortedSet<ValueKey>) -> Option<MirrorFinding> {
         let is_target_only =
-            |key: &ValueKey| !compared.contains(&key) && !self.options.excluded_settings.contains(&key.1);
+            |key: &ValueKey| !compared.contains(key) && !self.options.excluded_settings.contains(&key.1);
         let quotas = self.quota_keys().filter(is_target_only);
         let quotas = Vec::from_iter(quotas.map(|(owner, name)| describe_value(&owner, &name)));
         (!quotas.is_empty()).then(|| {
@@ -443,6 +451,18 @@ impl SyncDraft<'_> {
         }
         Ok(plan.records)
     }
+}
+
+/// Returns the source's quotas and group settings.
+fn source_values(catalog: &SourceCatalog) -> SortedMap<ValueKey, String> {
+    let quotas = catalog.quotas.iter().flatten();
+    let quotas = quotas.map(|((entity, key), value)| {
+        ((ValueOwner::Clients(entity.clone()), key.clone()), value.to_string())
+    });
+    let settings = catalog.group_settings.iter().flatten();
+    let settings = settings
+        .map(|((group, key), value)| ((ValueOwner::Group(group.clone()), key.clone()), value.clone()));
+    quotas.chain(settings).collect()
 }
 
 /// Whether a new quota of `entity` may affect the clients of topics that did not come from the source. A default quota
