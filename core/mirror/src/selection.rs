@@ -222,9 +222,13 @@ pub fn unmatched_selection_reason(mirror: &Mirror, catalog: &SourceCatalog) -> O
 /// Whether the source has `topic`, and `mirror` neither selects it nor has a copy of it.
 pub fn is_topic_left_out(image: &MetadataImage, mirror: &str, catalog: &SourceCatalog, topic: &str) -> bool {
     let copy = image.topic(topic).and_then(|it| image.mirrors().topic(it.id));
+    copy.is_none_or(|it| it.mirror != mirror) && is_topic_unselected(catalog, topic)
+}
+
+/// Whether the source has `topic`, and the selection with which `catalog` was read leaves it out.
+pub fn is_topic_unselected(catalog: &SourceCatalog, topic: &str) -> bool {
     let exclusion = TopicDecision::Excluded.finding(topic);
-    copy.is_none_or(|it| it.mirror != mirror)
-        && catalog.findings.iter().any(|it| it.restricted_to(|name| name == topic) == exclusion)
+    catalog.findings.iter().any(|it| it.restricted_to(|name| name == topic) == exclusion)
 }
 
 /// Explains why the missing topic `name` must not be created automatically, if a mirror selects it and it was migrated
@@ -243,8 +247,13 @@ pub fn auto_creation_refusal(image: &MetadataImage, name: &str) -> Option<String
 
 /// Whether an `--exclude-acls` pattern matches the ACL's principal or resource name.
 pub(crate) fn matches_acl(pattern: &Pattern, acl: &Acl) -> bool {
-    let user = acl.principal.strip_prefix("User:").unwrap_or(&acl.principal);
-    [&*acl.principal, user, &*acl.name].iter().any(|text| pattern.matches(text))
+    matches_user(pattern, acl) || pattern.matches(&acl.name)
+}
+
+/// Whether `pattern` matches the ACL's principal, with or without the type `User:`.
+pub(crate) fn matches_user(pattern: &Pattern, acl: &Acl) -> bool {
+    pattern.matches(&acl.principal)
+        || acl.principal.strip_prefix("User:").is_some_and(|user| pattern.matches(user))
 }
 
 impl TopicDecision {

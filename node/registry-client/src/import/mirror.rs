@@ -32,6 +32,26 @@ pub fn open_registry(
     }))
 }
 
+/// Lists the subjects that a mirror could not copy from `source` to `target`. Changes neither registry.
+pub async fn preview_conflicts(
+    source: &Contents,
+    target: Registry,
+) -> Result<Vec<SchemaConflict>, RegistryError> {
+    let mut desired = source.clone().without_shared_modes();
+    desired.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
+    let failed = Import::new(target).preview(&desired).await?.failed;
+    Ok(failed.iter().map(|(name, reason)| describe_conflict(name, reason, None)).collect())
+}
+
+/// Describes the failure to copy the subject `name`, which belongs to `topic`. An empty name denotes the whole registry.
+fn describe_conflict(name: &str, reason: &str, topic: Option<String>) -> SchemaConflict {
+    let description = match name {
+        "" => format!("The settings of the schema registry are not copied: {reason}."),
+        _ => format!("The subject {name} is not copied whole: {reason}."),
+    };
+    SchemaConflict { topic, named_topic: named_topic(name).map(str::to_owned), description }
+}
+
 struct Copier {
     source: Registry,
     import: Import,
@@ -126,14 +146,8 @@ impl Copier {
         let mode = self.import.target.mode("").await?;
         let global_settings = self.import.global_setting_differences().await?;
         self.copied = Some(self.seen.clone());
-        let conflict = |(name, reason): (&String, &String)| SchemaConflict {
-            topic: self.topic_of(name),
-            named_topic: named_topic(name).map(str::to_owned),
-            description: match name.as_str() {
-                "" => format!("The settings of the schema registry are not copied: {reason}."),
-                _ => format!("The subject {name} is not copied whole: {reason}."),
-            },
-        };
+        let conflict =
+            |(name, reason): (&String, &String)| describe_conflict(name, reason, self.topic_of(name));
         // A subject that needs a conflicting version of an earlier stage has a conflict of its own.
         let blocking = failed.iter().filter(|(name, _)| !self.import.is_of_earlier_stage(name));
         let compared = permitted.subjects.keys().filter(|name| {

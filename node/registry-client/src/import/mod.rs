@@ -17,7 +17,7 @@ mod settings;
 
 pub use contents::Contents;
 pub use merge::Merge;
-pub use mirror::open_registry;
+pub use mirror::{open_registry, preview_conflicts};
 pub use restored::has_schemas;
 
 use crate::{Registry, RegistryError, subject};

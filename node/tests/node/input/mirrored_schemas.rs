@@ -386,6 +386,27 @@ fn a_later_stage_keeps_referenced_subjects_and_asks_about_missing_ids() {
 }
 
 #[test]
+fn check_lists_the_schema_conflicts_that_would_block_the_selected_topics() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders payments").ok();
+    register(&source, "orders-value", "\"double\"");
+    register(&target, "orders-value", "\"string\"");
+    let before = export(&target);
+    let check = format!("mirror check --from {} --schemas {}", source.address, url(&source));
+
+    let refused = target.run(&check);
+    assert_eq!(refused.code, Some(1));
+    assert!(
+        refused.out.contains("problems:\n  The subject orders-value is not copied whole"),
+        "{}",
+        refused.out
+    );
+    let report = target.run(&format!("{check} --topics payments")).ok().to_owned();
+    assert!(report.contains("Resolve this before you migrate the topic orders"), "{report}");
+    assert_eq!(export(&target), before);
+}
+
+#[test]
 fn check_reads_the_registry() {
     let source = broker();
     let target = broker();

@@ -1,6 +1,7 @@
 //! `highwater mirror check`: reports what a mirror would and could not copy. It changes nothing.
 
 mod measure;
+mod schemas;
 mod target;
 
 use super::create::parse_schemas_url;
@@ -14,7 +15,6 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, bytes, count};
 use highwater_command_support::waiting::ReportBackoff;
-use highwater_core::config::ConfigMap;
 use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
@@ -25,8 +25,8 @@ use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_operations::CliError;
 use highwater_protocol::messages::DescribeUserScramCredentialsRequest;
-use highwater_registry_client::{Deleted, Registry, Remote};
 use measure::TopicSize;
+use schemas::TargetRegistry;
 use serde::Serialize;
 use std::time::Duration;
 use target::Target;
@@ -47,7 +47,8 @@ pub(in crate::cli) struct CheckArgs {
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Also check that the schema registry at this URL can be read
+    /// Also check that the schema registry at this URL can be read, and that its schemas do not conflict with this
+    /// cluster's
     #[arg(long, value_name = "URL")]
     schemas: Option<String>,
     #[command(flatten)]
@@ -131,6 +132,7 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
         findings.push(MirrorFinding::new(FindingVerdict::Differs, sentence));
     }
     let (mut users_to_create, mut target_access) = (scram_users(&source).await, DefaultAccess::Unknown);
+    let mut target_registry = None;
     match &target {
         Ok(target) => {
             let is_tiered = |name: &str| {
@@ -153,6 +155,8 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
             target_access = target.reader.default_access().await.unwrap_or(DefaultAccess::Unknown);
             let local = scram_users(&target.reader).await.unwrap_or_default();
             users_to_create.iter_mut().for_each(|users| users.retain(|user| !local.contains(user)));
+            target_registry =
+                Some(TargetRegistry { registry: target.registry(), topics_of_other_mirrors: taken });
         }
         Err(reason) => {
             findings.extend(target::without_target(&target::first_line(reason), &catalog, &options));
@@ -160,7 +164,8 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
     }
     findings.extend(target::access_findings(source_access, target_access));
     if let Some(url) = &mirror.schemas_url {
-        findings.extend(check_registry(url, &access.for_nodes(true)?).await?);
+        findings
+            .extend(schemas::check_registry(url, &access.for_nodes(true)?, &catalog, target_registry).await?);
     }
     let findings = merge_findings(findings);
     Ok(CheckReport {
@@ -179,16 +184,6 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
         }),
         excluded: format_findings(&findings, |verdict| verdict == FindingVerdict::Excluded),
     })
-}
-
-/// Returns a finding if the source's registry does not list its subjects.
-async fn check_registry(url: &str, settings: &ConfigMap) -> Result<Option<MirrorFinding>, CliError> {
-    let remote =
-        Remote::new(url, settings).map_err(|reason| CliError::usage(format!("--schemas: {reason}")))?;
-    let Err(error) = Registry::at(remote).subjects(Deleted::Included).await else { return Ok(None) };
-    let sentence =
-        format!("The schema registry cannot be read: {error}. Check --schemas and --source-config.");
-    Ok(Some(MirrorFinding::new(FindingVerdict::Unknown, sentence)))
 }
 
 /// Returns the topics that exist in the target and have a finding that does not block a promotion. For other topics,

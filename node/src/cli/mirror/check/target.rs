@@ -16,6 +16,7 @@ use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_protocol::messages::DescribeLogDirsRequest;
+use highwater_registry_client::Registry;
 
 /// The default replication factor in a cluster with enough brokers.
 const USUAL_REPLICAS: usize = 3;
@@ -53,6 +54,11 @@ impl Target {
         let metadata = reader.metadata(None, false).await.map_err(CliError::new)?;
         let topics = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
         Ok(Self { client, reader, topics, brokers: metadata.brokers.len() })
+    }
+
+    /// Returns the target's schema registry.
+    pub(super) fn registry(&self) -> Registry {
+        Registry::of_cluster(self.client.clone())
     }
 
     /// Returns the findings for a new mirror, which the controller plans as it would a real one.
