@@ -36,10 +36,6 @@ pub const RESTORE_PENDING: &str = "gets its offsets from the deleted copy back o
 /// The start of the sentence that lists a group's saved offsets.
 pub(crate) const SAVED_OFFSETS_WERE: &str = "They were";
 
-/// The start of the finding for the grants that the exclusion of another or a deleted mirror withholds.
-pub const EXCLUDED_BY_OTHER_MIRROR: &str =
-    "These ACLs are not copied, because an earlier or another mirror of this source has excluded them";
-
 /// The two parts of the finding for a selected topic that a paused mirror has not created.
 pub(crate) const ONLY_AT_SOURCE: &str = "only the source has it";
 pub(crate) const COPY_PAUSED: &str = ", and the copy is paused.";

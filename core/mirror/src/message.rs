@@ -180,6 +180,13 @@ pub enum MirrorControlRequest {
         /// Whether to discard the settings. If `false`, the request is a dry run.
         execute: bool,
     },
+    /// Ends the `--exclude-acls` patterns of a source's deleted mirrors, whether or not the source has a mirror.
+    ForgetAclExclusions {
+        /// The source's cluster id.
+        cluster_id: String,
+        /// Whether to end the exclusions. If `false`, the request is a dry run.
+        execute: bool,
+    },
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
@@ -203,6 +210,8 @@ pub enum DryRunRequest {
     DefineStandby(String, Box<Mirror>, Box<MirrorOptions>),
     /// Lists those of the groups that have moved here and have source offsets in a topic that the definition would add.
     MovedConsumers(String, Box<Mirror>, Box<MirrorOptions>, Vec<String>),
+    /// Lists the exclusions of other mirrors that withhold grants which match the pattern of an ended exclusion.
+    RemainingExclusions(String, Box<Mirror>, Box<MirrorOptions>, String),
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source

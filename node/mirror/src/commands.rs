@@ -119,6 +119,9 @@ impl MirrorService {
             MirrorControlRequest::ForgetRegistry { cluster_id, execute } => {
                 self.forget(|image| plan::forget_registry(image, &cluster_id), execute).await
             }
+            MirrorControlRequest::ForgetAclExclusions { cluster_id, execute } => {
+                self.forget(|image| plan::forget_acl_exclusions(image, &cluster_id), execute).await
+            }
             MirrorControlRequest::ForgetSettings { cluster_id, topic, execute } => {
                 self.forget(|image| saved_settings::forget(image, &cluster_id, &topic), execute).await
             }

@@ -38,8 +38,8 @@ impl Purpose {
 }
 
 /// What the controller has read about a requested definition.
-struct PreparedDefinition {
-    catalog: SourceCatalog,
+pub(crate) struct PreparedDefinition {
+    pub(crate) catalog: SourceCatalog,
     /// The Kafka cluster that the source's schema registry reports.
     registry_id: Option<String>,
     /// What the operator should know about the selection.
@@ -115,7 +115,7 @@ impl MirrorService {
     }
 
     /// Validates and completes a requested definition.
-    async fn prepare_definition(
+    pub(crate) async fn prepare_definition(
         &self,
         image: &MetadataImage,
         name: &str,
@@ -193,7 +193,8 @@ impl MirrorService {
         );
         notes.extend(mirror.schemas_url.as_ref().map(|url| {
             format!(
-                "would copy the schemas of {url}; a dry run does not list the resulting changes or conflicts"
+                "would copy the schemas of {url}; a dry run does not list the resulting changes, but `highwater mirror check \
+                 --schemas URL` lists the conflicts"
             )
         }));
         if after.mirrors().topics_of(name).next().is_none() {

@@ -25,6 +25,10 @@ impl MirrorService {
             DryRunRequest::MovedConsumers(name, mirror, options, groups) => {
                 self.moved_consumers(&name, *mirror, &options, &groups).await?
             }
+            DryRunRequest::RemainingExclusions(name, mut mirror, options, ended) => {
+                let prepared = self.prepare_definition(&image, &name, &mut mirror, &options).await?;
+                plan::remaining_exclusions(&self.host.image(), &name, &prepared.catalog, &ended)
+            }
             DryRunRequest::Pause(scope) => {
                 [vec![headline(&image, &scope, "pause")?], plan::pause(&image, &scope)?.1].concat()
             }

@@ -4,11 +4,12 @@ use super::acl_access::AccessComparison;
 use super::acl_narrowing::is_administrative;
 use super::acl_overlap::{enclosing, may_share_requests, narrower_by_name, shares_user};
 use super::acls::{is_fence, narrow_to_topic};
+use super::exclusions::forget_command;
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
-use crate::finding::{EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::{SELECT_ALL, matches_acl};
 use highwater_core::metadata::CopiedRule;
@@ -118,11 +119,10 @@ impl SyncDraft<'_> {
         }
         if !excluded.is_empty() {
             let sentence = format!(
-                "{EXCLUDED_BY_OTHER_MIRROR}: {}. \
-                 `highwater acl allow` sets them here. Once the source has no mirror, `highwater mirror forget {}` \
-                 ends the exclusion.",
+                "These ACLs are not copied, because an earlier or another mirror of this source has excluded them: {}. \
+                 `highwater acl allow` sets them here. If that mirror is deleted, {} ends the exclusion.",
                 format_name_list(&excluded),
-                self.mirror.cluster_id
+                forget_command(&self.mirror.cluster_id)
             );
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
             // Without another stage, the exclusion may be left over from a rehearsal.

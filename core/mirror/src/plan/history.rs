@@ -153,7 +153,13 @@ fn without_deleted_promotions(image: &MetadataImage, cluster_id: &str) -> Metada
     image.replayed(&Vec::from_iter(removals))
 }
 
-pub(super) fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
+/// Rejects a `cluster_id` that has neither a mirror nor a history.
+pub(super) fn check_source_is_known(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
+    let has_mirror = image.mirrors().iter().any(|(_, mirror)| mirror.cluster_id == cluster_id);
+    if has_mirror { Ok(()) } else { check_forgettable(image, cluster_id) }
+}
+
+fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
     let known = Vec::from_iter(image.mirrors().history().cluster_ids());
     let mirror = image.mirrors().iter().find(|(_, mirror)| mirror.cluster_id == cluster_id);
     let reason = if let Some((name, _)) = mirror {

@@ -13,6 +13,7 @@ mod consumers;
 mod cutover;
 mod defaults;
 mod definition;
+mod exclusions;
 mod follow;
 mod history;
 mod open_topics;
@@ -33,6 +34,7 @@ pub use definition::{
     DELETED_TOPICS_PREFIX, check_acls_can_follow, check_definition, create, declare_standby, delete,
     deletion_notes, set_options, still_copying_rejection, unfence_command,
 };
+pub use exclusions::{forget_acl_exclusions, remaining_exclusions};
 pub(crate) use follow::RECORDS_MAX;
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
 pub(crate) use history::source_record;

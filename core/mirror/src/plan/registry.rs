@@ -3,7 +3,7 @@
 //! A schema id never changes its meaning, so the import of another registry cannot be undone. URLs do not identify a
 //! registry, but most registries report the id of the Kafka cluster that stores their schemas.
 
-use super::history::source_record;
+use super::history::{check_source_is_known, source_record};
 use super::{MirrorPlanResult, format_name_list};
 use crate::message::MirrorRejection;
 use highwater_core::metadata::{CopiedRule, MetadataImage, Mirror, Record, SourceRecord};
@@ -54,10 +54,7 @@ pub fn record_registry(
 
 /// Plans `mirror forget --registry`, after which a mirror of the source may copy any registry.
 pub fn forget_registry(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
-    let has_mirror = image.mirrors().iter().any(|(_, mirror)| mirror.cluster_id == cluster_id);
-    if !has_mirror {
-        super::history::check_forgettable(image, cluster_id)?;
-    }
+    check_source_is_known(image, cluster_id)?;
     let known = known_registries(image, cluster_id);
     let note = if known.is_empty() {
         "No schema registry is recorded for this source.".to_owned()

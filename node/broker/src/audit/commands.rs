@@ -36,6 +36,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | Attach { execute: false, .. }
         | AttachTopics { execute: false, .. }
         | Forget { execute: false, .. }
+        | ForgetAclExclusions { execute: false, .. }
         | ForgetGroup { execute: false, .. }
         | ForgetRegistry { execute: false, .. }
         | ForgetSettings { execute: false, .. }
@@ -66,6 +67,9 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
             json!({ "attach": { "mirror": scope.mirror, "groups": groups, "topics": scope.topics } })
         }
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
+        ForgetAclExclusions { cluster_id, .. } => {
+            json!({ "forget": { "cluster_id": cluster_id, "acl_exclusions": true } })
+        }
         ForgetGroup { cluster_id, group, .. } => {
             json!({ "forget": { "cluster_id": cluster_id, "group": group } })
         }

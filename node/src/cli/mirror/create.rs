@@ -12,8 +12,8 @@ use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::decision::Decision;
 use highwater_mirror::finding::{
-    EXCLUDED_BY_OTHER_MIRROR, FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING,
-    empty_mirror_reason, escalate_for_standby, format_findings,
+    FindingVerdict, MirrorFinding, NOTHING_TO_COPY, RESTORE_PENDING, empty_mirror_reason,
+    escalate_for_standby, format_findings,
 };
 use highwater_mirror::message::{
     DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope, encode_client_settings,
@@ -177,8 +177,6 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let previous =
             known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
         let (mut mirror, options) = args.definition(known)?;
-        let should_copy_excluded_acls = args.selection.ends_all_exclusions()
-            || (!args.end_exclusion.is_empty() && options == known_options);
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {
@@ -201,9 +199,12 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
         let preview_request =
             MirrorControlRequest::DryRun(define(name.clone(), mirror.clone(), Box::new(options.clone())));
+        let exclusions_query = args.selection.ended_exclusions(&args.end_exclusion).map(|ended| {
+            DryRunRequest::RemainingExclusions(name.clone(), mirror.clone(), Box::new(options.clone()), ended)
+        });
         if args.dry_run.is_set() {
-            let notes = preview(&client, args, &preview_request, output).await?;
-            return check_exclusions_ended(should_copy_excluded_acls, &notes);
+            preview(&client, args, &preview_request, output).await?;
+            return check_exclusions_ended(&client, exclusions_query).await;
         }
         // Even a mirror without topics changes ACLs, offsets and schemas, so a command that must fail creates none.
         if args.wait
@@ -230,7 +231,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         let created = Created { mirror: view.name, source: view.source, topics, notes };
         output.print(&created, human)?;
-        check_exclusions_ended(should_copy_excluded_acls, &created.notes)?;
+        check_exclusions_ended(&client, exclusions_query).await?;
         if args.wait {
             let reported = &created.notes[..created.notes.len().min(NOTES_MAX)];
             wait_for_copy(&client, &scope, &selection, reported).await?;
@@ -239,29 +240,33 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// Sends the dry run `command`, and prints and returns its notes. Fails if `--wait` would find nothing to copy.
+/// Sends the dry run `command`, and prints its notes. Fails if `--wait` would find nothing to copy.
 async fn preview(
     client: &Client,
     args: &CreateArgs,
     command: &MirrorControlRequest,
     output: Output,
-) -> Result<Vec<String>, CliError> {
+) -> Result<(), CliError> {
     let notes = controller::notes(controller::send(client, command).await?)?;
     if args.wait {
         check_has_something_to_copy(&notes)?;
     }
-    dry_run::print(&args.name, MirrorControlReply::Done(notes.clone()), output)?;
-    Ok(notes)
+    dry_run::print(&args.name, MirrorControlReply::Done(notes), output)
 }
 
-/// Fails if the flags end an exclusion of ACLs, but the `notes` say that the exclusion of another mirror still applies.
-fn check_exclusions_ended(should_copy_excluded_acls: bool, notes: &[String]) -> Result<(), CliError> {
-    match notes.iter().find(|note| note.starts_with(EXCLUDED_BY_OTHER_MIRROR)) {
-        Some(reason) if should_copy_excluded_acls => Err(CliError::new(format!(
-            "--end-exclusion and --no-exclusions end only this mirror's own exclusions\n  {reason}"
-        ))),
-        _ => Ok(()),
+/// Fails if the flags end an exclusion, but another mirror's exclusion still withholds the same grants. The command has
+/// already ended this mirror's, because two mirrors with the same exclusion could otherwise never end it.
+async fn check_exclusions_ended(client: &Client, query: Option<DryRunRequest>) -> Result<(), CliError> {
+    let Some(query) = query else { return Ok(()) };
+    let reply = controller::send_if_supported(client, &MirrorControlRequest::DryRun(query)).await?;
+    let remaining = reply.map(controller::notes).transpose()?.unwrap_or_default();
+    if remaining.is_empty() {
+        return Ok(());
     }
+    Err(CliError::new(format!(
+        "--end-exclusion and --no-exclusions end only this mirror's own exclusions\n  {}",
+        remaining.join("\n  ")
+    )))
 }
 
 /// Fails if the `notes` of a dry run say that no topic is selected, or that other mirrors have taken them all.

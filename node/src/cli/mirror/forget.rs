@@ -21,7 +21,7 @@ use serde::Serialize;
 This cluster keeps a history of what its mirrors have copied from each source. When you delete a copied topic, the \
 cluster also saves the groups' offsets in that history. It restores those offsets if a mirror copies the topic again.
 
-Without --group, --settings or --registry, the command clears the source's history, including all saved offsets. A later mirror may then copy \
+Without --group, --settings, --registry or --acl-exclusions, the command clears the source's history, including all saved offsets. A later mirror may then copy \
 ACLs that you had deleted or excluded. Most copied ACLs do stay in the history, so that a later mirror can revoke \
 them.")]
 pub(in crate::cli) struct ForgetArgs {
@@ -40,6 +40,10 @@ pub(in crate::cli) struct ForgetArgs {
     /// another one. You can do this even while mirrors of that source exist
     #[arg(long, conflicts_with = "group")]
     registry: bool,
+    /// End only the --exclude-acls patterns of deleted mirrors, so that a mirror can copy the grants that they match. You
+    /// can do this even while mirrors of that source exist
+    #[arg(long, conflicts_with_all = ["group", "settings", "registry"])]
+    acl_exclusions: bool,
     /// Clear the history of what was copied from the source. Without this flag, the command only shows what clearing
     /// the history would change
     #[arg(long, conflicts_with = "dry_run")]
@@ -56,6 +60,7 @@ struct ForgottenSource {
     group: Option<String>,
     settings: Option<String>,
     registry: bool,
+    acl_exclusions: bool,
     dry_run: bool,
     notes: Vec<String>,
 }
@@ -69,6 +74,7 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
             (Some(group), _) => MirrorControlRequest::ForgetGroup { cluster_id, group, execute },
             (_, Some(topic)) => MirrorControlRequest::ForgetSettings { cluster_id, topic, execute },
             _ if args.registry => MirrorControlRequest::ForgetRegistry { cluster_id, execute },
+            _ if args.acl_exclusions => MirrorControlRequest::ForgetAclExclusions { cluster_id, execute },
             _ => MirrorControlRequest::Forget { cluster_id, execute },
         };
         let mut notes = controller::notes(controller::send(&client, &command).await?)?;
@@ -79,6 +85,7 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
                 group: args.group.clone(),
                 settings: args.settings.clone(),
                 registry: args.registry,
+                acl_exclusions: args.acl_exclusions,
                 dry_run: args.dry_run.is_set() || !args.execute,
                 notes,
             },
@@ -94,6 +101,7 @@ fn human(source: &ForgottenSource) -> String {
         (Some(id), _) => format!("saved offsets of group {id} from "),
         (_, Some(topic)) => format!("saved settings of topic {topic} from "),
         _ if source.registry => "schema registry of ".to_owned(),
+        _ if source.acl_exclusions => "ACL exclusions of deleted mirrors of ".to_owned(),
         _ => String::new(),
     };
     format!("{part}source {} {outcome}\n{}", source.cluster_id, lines(&source.notes))

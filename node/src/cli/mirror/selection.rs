@@ -7,7 +7,7 @@ use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::selection::MirrorSelection;
+use highwater_mirror::selection::{MirrorSelection, SELECT_ALL};
 use highwater_operations::CliError;
 
 /// The characters that make a pattern a regular expression.
@@ -54,9 +54,15 @@ pub(super) struct SelectionArgs {
 }
 
 impl SelectionArgs {
-    /// Whether the flags ask for a mirror that excludes no ACL.
-    pub(super) const fn ends_all_exclusions(&self) -> bool {
-        self.no_exclusions && self.exclude_acls.is_empty()
+    /// Returns a regular expression for the exclusions that these flags and the values of `--end-exclusion` end, if any.
+    pub(super) fn ended_exclusions(&self, end_exclusion: &[String]) -> Option<String> {
+        if self.no_exclusions {
+            return Some(SELECT_ALL.to_owned());
+        }
+        let whole_names = end_exclusion.iter().filter(|value| may_be_distinguished_name(value));
+        let mut values = Vec::from_iter(whole_names.map(|name| name.replace(',', "\\,")));
+        values.extend_from_slice(end_exclusion);
+        (!values.is_empty()).then(|| expression(&values.join(",")))
     }
 
     /// Applies the given flags to `mirror` and `options`, and compiles the resulting patterns.

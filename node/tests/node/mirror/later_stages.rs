@@ -376,3 +376,31 @@ fn a_later_stage_asks_about_a_revoked_grant_that_both_clusters_had_on_a_promoted
         new.assert_output("mirror promote old", 1, "Both clusters had this ACL");
     });
 }
+
+#[test]
+fn ending_an_exclusion_fails_exactly_while_another_mirror_withholds_the_same_grants() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds payments");
+        old.run_ok("acl allow --user ANONYMOUS --user ann --user bob --operation all --topic refunds");
+        complete_stage(old, new, "orders --exclude-acls ann");
+        start_stage(old, new, "refunds --exclude-acls ann,bob");
+        let create_other = format!("mirror create other --from {} --topics payments", old.address);
+        new.run_ok(&format!("{create_other} --exclude-acls ann"));
+
+        new.run_ok("mirror create old --end-exclusion bob");
+        assert!(new.run_ok("acl list").contains("bob"));
+        let error =
+            new.assert_output("mirror create old --end-exclusion ann", 1, "A deleted mirror has excluded");
+        assert!(error.contains("`highwater mirror create other --end-exclusion ann`"), "{error}");
+
+        let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
+        let forget = format!("mirror forget {cluster_id} --acl-exclusions");
+        assert!(error.contains(&format!("`highwater {forget} --execute`")), "{error}");
+        new.assert_output(&forget, 0, "would be forgotten");
+        new.assert_output("mirror create other --end-exclusion ann", 1, "A deleted mirror has excluded");
+        assert!(!new.run_ok("acl list").contains("ann"));
+        new.assert_output(&format!("{forget} --execute"), 0, "the grants that match ann");
+        new.run_ok("mirror create old --end-exclusion ann");
+        assert!(new.run_ok("acl list").contains("ann"));
+    });
+}
