@@ -9,6 +9,7 @@ use highwater_command_support::connect::{ConnectArgs, block_on};
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note, progress};
 use highwater_command_support::registry;
+use highwater_command_support::waiting::format_name_list;
 use highwater_operations::CliError;
 use highwater_registry_client::import::{Changes, Contents, Import, Merge};
 use highwater_registry_client::{Registry, RegistryError, subject};
@@ -176,6 +177,9 @@ async fn merge(
     let changes =
         changes.map_err(|error| error.of_command("the merge is not complete; run it again to continue"))?;
     let is_complete = changes.failed.is_empty();
+    if is_complete && !merge.new_subjects.is_empty() {
+        note(format!("only the source had these subjects: {}", format_name_list(&merge.new_subjects)));
+    }
     report(args, contents, &changes, is_complete.then_some(merge.differences.as_slice()), target, output)?;
     if is_complete { Ok(()) } else { Err(CliError::new(failures(&changes))) }
 }

@@ -24,6 +24,8 @@ pub struct Merge {
     pub preview: Changes,
     /// A line for each way in which the merged registry differs from the source.
     pub differences: Vec<String>,
+    /// The subjects that the target lacks, perhaps because it has deleted them permanently.
+    pub new_subjects: Vec<String>,
 }
 
 impl Merge {
@@ -46,7 +48,9 @@ impl Merge {
             return Err(refusal(&preview.failed));
         }
         let differences = notes::differences(source, &placement);
-        Ok(Self { target, present, placement, preview, differences })
+        let is_new = |name: &&String| present.subjects.get(*name).is_none_or(|it| it.versions.is_empty());
+        let new_subjects = source.subjects.keys().filter(is_new).cloned().collect();
+        Ok(Self { target, present, placement, preview, differences, new_subjects })
     }
 
     /// Changes the target. After an error or cancellation, a new merge resumes the work.
