@@ -3,6 +3,7 @@
 
 use clap::Args;
 use highwater_command_support::output::note;
+use highwater_core::config::suggest::nearest;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::sorted::SortedSet;
@@ -171,7 +172,7 @@ pub(super) struct EarlierExclusions<'a> {
 }
 
 /// Removes the exclusions that `typed` lists, whether of topics, groups, ACLs or settings. One that does not exist is only
-/// reported, so that the command can be repeated. Fails if it overlaps an exclusion without being equal to it.
+/// reported, so that the command can be repeated. Fails if it overlaps or resembles an exclusion without being equal to it.
 pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result<(), CliError> {
     if may_be_distinguished_name(typed) {
         end_exclusion(options, &typed.replace(',', "\\,"));
@@ -199,6 +200,11 @@ pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result
         if matches(&options.excluded_acls, &other_spelling) || exclusions.any(is_overlapping) {
             return Err(CliError::new(format!("{problem}\n  name each exclusion as it is listed")));
         }
+        if let Some(similar) = nearest(&alternative(part), list_exclusions(options).into_iter()) {
+            return Err(CliError::new(format!(
+                "{problem}\n  did you mean {similar}? If the exclusion has already ended, leave it out"
+            )));
+        }
         note(problem);
     }
     Ok(())
@@ -215,11 +221,15 @@ fn end_exclusion(options: &mut MirrorOptions, typed: &str) -> bool {
     *options != before
 }
 
-/// Lists all exclusions in a form that `--end-exclusion` accepts.
-fn describe_exclusions(options: &MirrorOptions) -> String {
+/// Returns all exclusions in a form that `--end-exclusion` accepts.
+fn list_exclusions(options: &MirrorOptions) -> Vec<&str> {
     let patterns = [&options.excluded_topics, &options.excluded_groups, &options.excluded_acls];
     let patterns = patterns.into_iter().flat_map(|pattern| alternatives(pattern)).filter(|it| !it.is_empty());
-    let all = Vec::from_iter(patterns.chain(options.excluded_settings.iter().map(String::as_str)));
+    patterns.chain(options.excluded_settings.iter().map(String::as_str)).collect()
+}
+
+fn describe_exclusions(options: &MirrorOptions) -> String {
+    let all = list_exclusions(options);
     if all.is_empty() { "nothing".to_owned() } else { format_name_list(&all) }
 }
 
