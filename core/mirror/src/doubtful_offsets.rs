@@ -60,13 +60,14 @@ pub(crate) fn findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding
     entries.retain(|(.., topic)| image.mirrors().role_of(topic.id).is_some());
     let findings = entries.into_iter().map(|(key, saved, topic)| {
         let text = format!(
-            "the group {} may repeat records that it read in the deleted copy.{} To continue there, {} After a trial, \
-             `highwater mirror forget {} --group {} --execute` discards that position.",
+            "the group {} may repeat records that it read in the deleted copy.{} After a trial or a rehearsal, its \
+             current offsets are right, and `highwater mirror forget {} --group {} --execute` discards that position. \
+             Only if its real consumers processed those records, skip them: {}",
             key.group,
             list_offsets("It had reached", &saved.offsets),
-            reset_advice(&key.group, &topic.name, &saved.offsets),
             key.cluster_id,
-            shell_quote(&key.group)
+            shell_quote(&key.group),
+            reset_advice(&key.group, &topic.name, &saved.offsets)
         );
         let finding = MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text);
         if image.mirrors().is_standby(mirror) { finding } else { finding.needing(Decision::Offsets) }

@@ -75,7 +75,7 @@ pub fn findings_for_groups(
         if let Some(current) = own_offsets(key, saved, groups)
             && differs_from_saved_offsets(key, saved, groups)
         {
-            text += &list_offsets("The group has since committed", current);
+            text += &list_offsets("Its offsets are now", current);
         }
         let finding = MirrorFinding::for_topic(verdict, &topic.name, text);
         let needs_decision = is_copying(image, topic)
