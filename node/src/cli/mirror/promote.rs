@@ -182,43 +182,11 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
                 outcome,
             ))
         })?;
-    let differs = |topic: &str| {
-        findings.iter().any(|it| {
-            it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
-        })
-    };
     let outcome = outcome.and_then(|()| findings::check_has_topics(&scope.mirror, topic_count, &findings));
+    let attempt = if is_repeated { Attempt::Repeated } else { Attempt::First };
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
-        let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));
-        let (with_gaps, whole): (Vec<_>, Vec<_>) =
-            whole.into_iter().partition(|topic| with_gaps.contains(topic));
-        let mut text = String::new();
-        if !whole.is_empty() {
-            let how = if is_repeated && !found.not_compared.is_empty() {
-                "before"
-            } else if findings.iter().any(MirrorFinding::is_missing_schema) {
-                "without some of the source's schemas"
-            } else if findings.iter().any(MirrorFinding::is_uncopied_registry) {
-                "with all records, but this mirror copies no schemas"
-            } else {
-                "with nothing missing"
-            };
-            let already = if is_repeated && how != "before" { "already " } else { "" };
-            text += &format!("{already}promoted {how}: {}\n", format_name_list(&whole));
-        }
-        if !with_gaps.is_empty() {
-            text += &format!(
-                "promoted without old records that one of the clusters has deleted: {}\n",
-                format_name_list(&with_gaps)
-            );
-        }
-        if !with_differences.is_empty() {
-            text += &format!(
-                "promoted, and no longer like the source: {}\n",
-                format_name_list(&with_differences)
-            );
-        }
+        let mut text = describe_topics(promoted, &with_gaps, &findings, attempt);
         text += &if promoted.is_empty() {
             format!("mirror {mirror} has no topic to promote\n")
         } else if outcome.is_err() {
@@ -231,6 +199,56 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         text + &found.human()
     })?;
     outcome
+}
+
+/// Whether a command has promoted any topic itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    Repeated,
+}
+
+/// Returns a line for each degree to which the `promoted` topics are known to be complete.
+fn describe_topics(
+    promoted: &[String],
+    with_gaps: &[String],
+    findings: &[MirrorFinding],
+    attempt: Attempt,
+) -> String {
+    let differs = |topic: &str| {
+        findings.iter().any(|it| {
+            it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
+        })
+    };
+    let mut unknown = findings.iter().filter(|it| it.verdict == FindingVerdict::Unknown);
+    let is_not_compared = |topic: &String| unknown.clone().any(|it| it.topics.contains(topic));
+    let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));
+    let (with_gaps, whole): (Vec<_>, Vec<_>) = whole.into_iter().partition(|topic| with_gaps.contains(topic));
+    let (not_compared, whole): (Vec<_>, Vec<_>) =
+        whole.into_iter().partition(|topic| attempt == Attempt::First && is_not_compared(topic));
+    let completeness = if findings.iter().any(MirrorFinding::is_missing_schema) {
+        "without some of the source's schemas"
+    } else if findings.iter().any(MirrorFinding::is_uncopied_registry) {
+        "with all records, but this mirror copies no schemas"
+    } else {
+        "with nothing missing"
+    };
+    let whole_title = match attempt {
+        Attempt::First => format!("promoted {completeness}"),
+        Attempt::Repeated if unknown.next().is_some() => "promoted before".to_owned(),
+        Attempt::Repeated => format!("already promoted {completeness}"),
+    };
+    let groups = [
+        (whole_title.as_str(), whole),
+        ("promoted, but not compared with the source now", not_compared),
+        ("promoted without old records that one of the clusters has deleted", with_gaps),
+        ("promoted, and no longer like the source", with_differences),
+    ];
+    let mut text = String::new();
+    for (title, topics) in groups.iter().filter(|(_, topics)| !topics.is_empty()) {
+        text += &format!("{title}: {}\n", format_name_list(topics));
+    }
+    text
 }
 
 /// Checks a command that has nothing new to promote. Fails if the clusters differ, or if the current stage is empty.
