@@ -40,6 +40,13 @@ pub(crate) const SAVED_OFFSETS_WERE: &str = "They were";
 pub(crate) const ONLY_AT_SOURCE: &str = "only the source has it";
 pub(crate) const COPY_PAUSED: &str = ", and the copy is paused.";
 
+/// The start of the finding for a selected topic that the source has hidden since an earlier attempt copied it.
+pub(crate) const HIDDEN_SINCE_EARLIER_COPY: &str =
+    "an earlier attempt copied it, but the mirror's user may no longer describe it.";
+
+/// The start of the sentence that explains why a group's offsets are not copied.
+pub(crate) const PARTITION_NOT_FOLLOWING: &str = " The partition is ";
+
 /// The start of the text of [`nothing_to_copy`].
 pub const NOTHING_TO_COPY: &str = "There is nothing to copy";
 
@@ -206,10 +213,15 @@ impl MirrorFinding {
         self.text.starts_with(NAME_TAKEN)
     }
 
+    /// Whether this finding names selected topics that the source has hidden since an earlier attempt copied them.
+    pub fn is_hidden_since_earlier_copy(&self) -> bool {
+        self.text.starts_with(HIDDEN_SINCE_EARLIER_COPY)
+    }
+
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was
     /// deleted at the source is downgraded to `FindingVerdict::Note`, because the copy no longer depends on the
     /// source. So is a pending restore of offsets, which the failover cancels. A recreated topic loses its remedy.
-    /// `mirror attach` needs the source, so the advice is to reset the group instead.
+    /// `mirror attach` and `mirror resume` need the source, so the advice is to reset the group instead.
     pub fn after_failover(self) -> Self {
         if let Some((group, details)) = self.text.rsplit_once(RESTORE_PENDING) {
             let offsets = details
@@ -222,9 +234,10 @@ impl MirrorFinding {
             );
             return Self { verdict: FindingVerdict::Note, text, ..self };
         }
-        if let Some((cause, _)) = self.text.split_once("`highwater mirror attach ") {
+        let outdated_advice = self.text.split_once(" `highwater mirror attach ");
+        if let Some((cause, _)) = outdated_advice.or_else(|| self.text.split_once(PARTITION_NOT_FOLLOWING)) {
             let text = format!(
-                "{cause}`highwater group reset-offsets GROUP --topic TOPIC:PARTITION --to-offset OFFSET --execute` \
+                "{cause} `highwater group reset-offsets GROUP --topic TOPIC:PARTITION --to-offset OFFSET --execute` \
                  sets its position."
             );
             return Self { text, ..self };

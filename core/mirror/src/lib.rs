@@ -7,6 +7,7 @@
 //! | --- | --- | --- |
 //! | [`copy`] | what to fetch, whether the logs have diverged, when a partition stops | each leader |
 //! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
+//! | [`awaited_copies`] | which topics of an earlier attempt must be copied again | the active controller |
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
 //! | [`ownership`] | which cluster controls an ACL or a subject | the active controller |
 //! | [`registry_settings`] | which other global settings of the schema registry need a decision | the active controller |
@@ -27,6 +28,7 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![forbid(unsafe_code)]
 
+pub mod awaited_copies;
 pub mod catalog;
 pub mod confirmation;
 pub mod copy;

@@ -118,7 +118,7 @@ impl MirrorSelection {
 
     /// Returns the findings that keep the mirror from catching up: a topic that `--topics` names literally cannot be
     /// copied, or a selected topic is already writable and lacks records, or its name is taken here, or the mirror is
-    /// paused and has not created it.
+    /// paused and has not created it, or the source has hidden it since an earlier attempt.
     pub fn uncopied_topics(&self, status: &MirrorStatus) -> Vec<MirrorFinding> {
         let findings = status.findings();
         let is_selected = |name: &String| self.decide_topic(name, false) == TopicDecision::Copied;
@@ -130,7 +130,10 @@ impl MirrorSelection {
                 && !other_stages.iter().any(|it| it.topics.contains(name))
         };
         let is_obstacle = |it: &&MirrorFinding| {
-            let is_uncopied = it.is_missing_records() || it.is_name_taken() || it.is_missing_while_paused();
+            let is_uncopied = it.is_missing_records()
+                || it.is_name_taken()
+                || it.is_missing_while_paused()
+                || it.is_hidden_since_earlier_copy();
             it.verdict == FindingVerdict::Differs
                 && it.topics.iter().any(|name| is_selected(name) && (is_uncopied || is_missing(name)))
         };

@@ -260,6 +260,7 @@ impl MirrorService {
                 truncate_notes(format_findings(&catalog.missing_permissions, |_| true)).join("\n"),
             ));
         }
+        source.report_hidden_copies(image, selection, &mut catalog).await.map_err(unreadable_error)?;
         syncing::compare_default_access(self, &source, &mut catalog, None).await.map_err(unreadable_error)?;
         let checked = self.check_registry(mirror).await;
         let registry_id = checked.map_err(|error| {

@@ -15,6 +15,7 @@ use crate::{MirrorRun, MirrorService};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, MirrorPhase};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_mirror::awaited_copies::{awaited_copies, check_none_awaited};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
 use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, STILL_READING, encode};
@@ -167,33 +168,15 @@ impl MirrorService {
             is_for_all_topics: scope.topics.is_empty(),
             ..self.renew_cutover_request(run, &effective_scope(&self.host.image())?)?
         };
+        if pending.ids.is_empty() && pending.is_for_all_topics {
+            let failure = run.syncing.last_round.lock().failure.clone();
+            if let Some(failure) = failure {
+                let awaited = awaited_copies(&self.host.image(), &run.mirror.cluster_id, selection);
+                check_none_awaited(&awaited, &failure.reason)?;
+            }
+        }
         if !pending.ids.is_empty() {
-            let key = encode(&(&run.name, &pending.ids, pending.is_for_all_topics, should_fence));
-            let (this, job_run, job_topics) = (self.clone(), run.clone(), pending.clone());
-            let attempt = async move { this.prepare_promotion(&job_run, &job_topics, should_fence).await };
-            let waits = match self.jobs.join(key, JobPriority::Normal, attempt).await {
-                Err(rejection) if rejection.code == STILL_READING => vec![rejection.message],
-                Err(rejection) => return Err(rejection),
-                Ok(PromotionReadiness::Waiting(waits)) => waits,
-                Ok(PromotionReadiness::Ready(checked_at, ..))
-                    if checked_at.elapsed() > READINESS_VALIDITY =>
-                {
-                    vec!["the source is read once more".to_owned()]
-                }
-                Ok(PromotionReadiness::Ready(_, ends, reports)) => {
-                    let planned = self.commit(|image| {
-                        let scope = effective_scope(image)?;
-                        let unpromoted = plan::topics_in_scope(image, &scope)?
-                            .into_iter()
-                            .filter(|(_, copy)| !copy.phase.is_writable());
-                        if unpromoted.count() > ends.len() {
-                            return Ok((Vec::new(), vec!["the source has just got a new topic".to_owned()]));
-                        }
-                        plan::promote(image, &ends, &reports)
-                    });
-                    planned.await?
-                }
-            };
+            let waits = self.attempt_promotion(run, &pending, should_fence, effective_scope).await?;
             if !waits.is_empty() {
                 return Ok(MirrorControlReply::Waiting(waits));
             }
@@ -219,6 +202,41 @@ impl MirrorService {
         Ok(MirrorControlReply::Promoted(
             topics.iter().filter(is_promoted).map(|(topic, _)| topic.name.to_string()).collect(),
         ))
+    }
+
+    /// Promotes the `pending` topics if they are ready. Returns the conditions that the promotion still waits for.
+    async fn attempt_promotion(
+        self: &Arc<Self>,
+        run: &Arc<MirrorRun>,
+        pending: &PendingTopics,
+        should_fence: bool,
+        effective_scope: impl Fn(&MetadataImage) -> Result<MirrorScope, MirrorRejection>,
+    ) -> Result<Vec<String>, MirrorRejection> {
+        let key = encode(&(&run.name, &pending.ids, pending.is_for_all_topics, should_fence));
+        let (this, job_run, job_topics) = (self.clone(), run.clone(), pending.clone());
+        let attempt = async move { this.prepare_promotion(&job_run, &job_topics, should_fence).await };
+        let waits = match self.jobs.join(key, JobPriority::Normal, attempt).await {
+            Err(rejection) if rejection.code == STILL_READING => vec![rejection.message],
+            Err(rejection) => return Err(rejection),
+            Ok(PromotionReadiness::Waiting(waits)) => waits,
+            Ok(PromotionReadiness::Ready(checked_at, ..)) if checked_at.elapsed() > READINESS_VALIDITY => {
+                vec!["the source is read once more".to_owned()]
+            }
+            Ok(PromotionReadiness::Ready(_, ends, reports)) => {
+                let planned = self.commit(|image| {
+                    let scope = effective_scope(image)?;
+                    let unpromoted = plan::topics_in_scope(image, &scope)?
+                        .into_iter()
+                        .filter(|(_, copy)| !copy.phase.is_writable());
+                    if unpromoted.count() > ends.len() {
+                        return Ok((Vec::new(), vec!["the source has just got a new topic".to_owned()]));
+                    }
+                    plan::promote(image, &ends, &reports)
+                });
+                planned.await?
+            }
+        };
+        Ok(waits)
     }
 
     /// Makes one attempt to prepare the promotion of the `pending` topics: fences the source's producers if

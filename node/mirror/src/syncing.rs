@@ -363,6 +363,7 @@ async fn sync_catalog(
         None => source.catalog(selection, &copied_names).await?,
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
+    source.report_hidden_copies(&mirrors.host.image(), selection, &mut catalog).await?;
     let cached_access = match &state.cached_catalog {
         Some(last) if round_kind == SyncRoundKind::Regular => last.default_access,
         _ => None,

@@ -17,7 +17,7 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding, PARTITION_NOT_FOLLOWING};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{
@@ -410,7 +410,7 @@ impl<'a> TargetOffsets<'a> {
             comparison.findings.push(pair.finding(
                 verdict,
                 partition.partition,
-                &format!(" The partition is {reason}."),
+                &format!("{PARTITION_NOT_FOLLOWING}{reason}."),
             ));
         }
         desired.retain(can_follow);

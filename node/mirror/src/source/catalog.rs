@@ -7,10 +7,11 @@ use highwater_client::ClientError;
 use highwater_core::config::ConfigSource;
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::ids::{LeaderEpoch, TopicId};
-use highwater_core::metadata::{QuotaEntity, resource_type};
+use highwater_core::metadata::{MetadataImage, QuotaEntity, resource_type};
 use highwater_core::replica::is_promoted;
 use highwater_core::security::Operation;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_mirror::awaited_copies::{awaited_copies, hidden_topic_finding};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, REGISTRY_NOT_COPIED};
@@ -145,6 +146,25 @@ impl SourceClient {
             }
         }
         Ok(catalog)
+    }
+
+    /// Adds a finding to `catalog` for each selected topic that the target has deleted, and that the source now hides.
+    pub(crate) async fn report_hidden_copies(
+        &self,
+        image: &MetadataImage,
+        selection: &MirrorSelection,
+        catalog: &mut SourceCatalog,
+    ) -> Result<(), SourceError> {
+        let mut unlisted = Vec::from_iter(awaited_copies(image, &catalog.cluster_id, selection));
+        // `Self::topics` has already requested the topics that the selection names.
+        unlisted.retain(|name| catalog.topic(name).is_none() && !selection.named_topics.contains(name));
+        if unlisted.is_empty() {
+            return Ok(());
+        }
+        let topics = self.metadata(Some(&unlisted), false).await?.topics;
+        let hidden = topics.iter().filter(|topic| topic.error_code == ErrorCode::TopicAuthorizationFailed);
+        catalog.findings.extend(hidden.filter_map(|topic| topic.name.as_deref()).map(hidden_topic_finding));
+        Ok(())
     }
 
     /// Fills in the settings of the topics in `catalog`. Takes them from `previous` if it has the same topic

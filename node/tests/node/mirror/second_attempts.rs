@@ -410,3 +410,47 @@ fn attach_works_in_a_promoted_topic_that_has_gained_a_partition() {
         assert_eq!(committed(new), 2);
     });
 }
+
+#[test]
+fn a_second_attempt_fails_if_the_source_hides_a_topic_of_the_first() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders payments retired");
+        new.mirror(old);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        old.run_ok("topic delete retired");
+        old.run_ok("acl allow --user ann --operation read --topic payments");
+
+        let hidden = "payments: an earlier attempt copied it";
+        new.assert_output(&format!("mirror create old --from {} --wait", old.address), 1, hidden);
+        new.assert_output("mirror verify old", 1, hidden);
+        new.assert_output("mirror promote old", 1, hidden);
+        new.run_ok("mirror create old --exclude-topics payments --wait");
+        new.assert_output("mirror create old --end-exclusion paymens", 1, "did you mean payments?");
+        new.assert_output("mirror promote old", 0, "promoted with nothing missing: orders");
+    });
+}
+
+#[test]
+fn promote_fails_while_an_unreachable_source_keeps_a_deleted_topic_from_being_copied() {
+    let (source, target) = (start_broker(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders payments");
+    new.mirror(&old);
+    new.run_ok("mirror promote old");
+    drop(source);
+    new.run_ok("topic delete payments --force");
+    new.assert_output("mirror promote old", 1, "have no new copy: payments");
+    new.assert_output("mirror promote old orders", 0, "promoted before: orders");
+}
+
+#[test]
+fn promote_does_not_call_an_earlier_topic_complete_if_it_cannot_compare_it() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders payments");
+        new.mirror(old);
+        new.run_ok("mirror promote old orders");
+        old.run_ok("acl allow --user ann --operation read --topic orders");
+        let output = new.assert_output("mirror promote old", 0, "promoted with nothing missing: payments\n");
+        assert!(output.contains("not compared with the source now: orders"), "{output}");
+    });
+}
