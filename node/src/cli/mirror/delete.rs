@@ -165,8 +165,14 @@ async fn check_impact(
     if !args.force {
         check_losses(args, status, &impact, is_last_mirror)?;
     }
-    if args.execute && !args.force {
-        check_no_consumers(client, copies).await?;
+    if !args.force
+        && let Err(refusal) = check_no_consumers(client, copies).await
+    {
+        // Without either flag, the command only lists the topics, and succeeds as in earlier releases.
+        if args.execute || args.dry_run.is_set() {
+            return Err(refusal);
+        }
+        note(format!("with --execute, {refusal}"));
     }
     Ok(impact)
 }

@@ -279,7 +279,13 @@ fn a_running_consumer_blocks_the_deletion_of_a_copy() {
         let member = new.spawn("consume orders --group billing --follow");
         new.until("group describe billing", "Stable");
         new.assert_output("topic delete orders", 1, "still consume orders");
-        new.assert_output("mirror delete old --delete-topics --execute", 1, "still consume orders");
+        for (flag, code) in [(" --execute", 1), (" --dry-run", 1), ("", 0)] {
+            new.assert_output(
+                &format!("mirror delete old --delete-topics{flag}"),
+                code,
+                "still consume orders",
+            );
+        }
         new.run_ok("mirror promote old");
         new.run_ok("mirror delete old");
         new.assert_output("topic delete orders", 1, "still consume orders");
