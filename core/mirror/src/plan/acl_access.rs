@@ -221,13 +221,16 @@ impl SyncDraft<'_> {
         if affected.is_empty() {
             return None;
         }
-        let sentence = format!(
+        let mut sentence = format!(
             "Only this cluster has this ACL: {acl}. If the source has revoked it, or a trial has left it, run `{}` here. \
              To keep it, add it at the source, or run \
              `highwater mirror create {} --exclude-acls PATTERN`, which also removes the copied grants that match.",
             removal_command(acl),
             self.name
         );
+        if acl.resource_type == ResourceType::Cluster {
+            sentence += " Keep it if it is your own access to this cluster.";
+        }
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 

@@ -161,6 +161,12 @@ fn unreadable(reason: SourceError) -> CliError {
     CliError::new(format!("the source cannot be read: {reason}\n  {hint}"))
 }
 
+fn unreadable_target(reason: impl std::fmt::Display) -> CliError {
+    CliError::new(format!(
+        "this cluster cannot be read: {reason}\n  with ACLs, your user needs the read permission on the mirror's topics here"
+    ))
+}
+
 /// Repeats the controller's comparison until no transient difference remains or `SETTLE_TIMEOUT` expires. Also returns
 /// the source's topics as this user sees them.
 async fn settled_comparison(
@@ -357,8 +363,7 @@ impl Verified {
             Vec::from_iter(shared.iter().map(|(topic_partition, ..)| topic_partition.clone()));
         // Read the target first, so that neither its start nor its end offset can appear ahead of the source's.
         let local = reading::logs(&clusters.local, &topic_partitions).await;
-        let local =
-            local.map_err(|reason| CliError::new(format!("this cluster cannot be read: {reason}")))?;
+        let local = local.map_err(unreadable_target)?;
         let remote = reading::logs(&clusters.remote, &topic_partitions).await;
         let remote =
             remote.map_err(|reason| CliError::new(format!("the source cannot be read: {reason}")))?;
@@ -535,7 +540,7 @@ async fn shortened_topics(
     selection.copy_acls_and_quotas = false;
     let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
     let local = clusters.local.catalog(&selection, &copies).await;
-    let local = local.map_err(|reason| CliError::new(format!("this cluster cannot be read: {reason}")))?;
+    let local = local.map_err(unreadable_target)?;
     let is_shorter = |copy: &SourceTopic, limit: &str| {
         let at_source = remote.topic(&copy.name).and_then(|topic| topic.setting(limit));
         copy.setting(limit)
