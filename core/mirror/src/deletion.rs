@@ -6,6 +6,7 @@ use crate::finding::MirrorFinding;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
+use crate::selection::{TopicDecision, selection_of};
 use crate::status::{CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionReports, TopicStatus};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -312,5 +313,21 @@ fn is_contained_in_source(
             CopyState::Copying if follows_start => true,
             _ => start <= report.start,
         }
+    })
+}
+
+/// Whether `topic delete` must compare the topic `name` with a source first. That applies to the topics of mirrors, and
+/// to those of deleted mirrors while their source has a mirror, or while a mirror selects their name.
+pub fn is_protected(image: &MetadataImage, name: &str) -> bool {
+    let Some(topic) = image.topic(name) else { return false };
+    let mirrors = image.mirrors();
+    if mirrors.topic(topic.id).is_some() {
+        return true;
+    }
+    let Some(origin) = mirrors.history().topic(topic.id) else { return false };
+    mirrors.iter().any(|(mirror, definition)| {
+        definition.cluster_id == origin.cluster_id
+            || selection_of(image, mirror)
+                .is_some_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
     })
 }

@@ -187,6 +187,9 @@ pub enum MirrorControlRequest {
         /// Whether to end the exclusions. If `false`, the request is a dry run.
         execute: bool,
     },
+    /// Queries which of the named topics a mirror protects from deletion. Unlike the other requests, it needs only the
+    /// permission to describe those topics. The reply is [`MirrorControlReply::Done`], with the topics' names.
+    ProtectedTopics(Vec<String>),
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
-use highwater_mirror::deletion::{DeletionImpact, SourceLogs};
+use highwater_mirror::deletion::{DeletionImpact, SourceLogs, is_protected};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{
     MirrorControlReply, MirrorControlRequest, MirrorRejection, MirrorScope, decode, encode,
@@ -54,6 +54,26 @@ impl MirrorService {
                         | MirrorControlRequest::AssessDeletion { .. }
                 )
             )
+    }
+
+    /// Responds to a [`MirrorControlRequest::ProtectedTopics`] query from `image`, about the topics that the caller
+    /// `can_describe`. Returns `None` for any other command.
+    pub fn serve_topic_query(
+        command: &[u8],
+        image: &MetadataImage,
+        can_describe: impl Fn(&str) -> bool,
+    ) -> Option<MirrorResponse> {
+        if command.len() > QUERY_BYTES_MAX {
+            return None;
+        }
+        let MirrorControlRequest::ProtectedTopics(mut topics) = decode(command)? else { return None };
+        topics.sort_unstable();
+        topics.dedup();
+        topics.retain(|name| can_describe(name) && is_protected(image, name));
+        Some(MirrorResponse {
+            error_code: ErrorCode::None,
+            answer: encode(&MirrorControlReply::Done(topics)),
+        })
     }
 
     /// Executes an encoded mirror command in the background, and passes the response to `on_response`. Rejects
@@ -109,6 +129,9 @@ impl MirrorService {
             MirrorControlRequest::Delete { name, delete_topics } => self.delete(&name, delete_topics).await,
             MirrorControlRequest::PreviewDeletion(name) => Ok(self.preview_deletion(&name).await),
             MirrorControlRequest::PromotionPoints(topics) => self.promotion_points(&topics).await,
+            MirrorControlRequest::ProtectedTopics(_) => Err(MirrorRejection::invalid(
+                "The request names too many topics. Send them in several requests.",
+            )),
             MirrorControlRequest::Readers(topics) => self.collect_readers(&topics).await,
             MirrorControlRequest::SchemaConflicts(name) => {
                 Ok(MirrorControlReply::Done(self.schema_conflicts(&*self.current_run(&name)?)))

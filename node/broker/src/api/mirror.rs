@@ -3,7 +3,8 @@
 //!
 //! A mirror creates topics and ACLs, and makes the nodes connect to an arbitrary address. A change therefore
 //! needs the permissions `alter` and `alter-configs` on the cluster. The status names topics and groups, and
-//! needs `describe` on the cluster.
+//! needs `describe` on the cluster. A user who may describe a topic may learn whether a mirror protects it, so that
+//! `topic delete` never skips its checks unnoticed.
 
 use super::authorization::Operation::{Alter, AlterConfigs, Describe};
 use super::authorization::missing_permission_message;
@@ -40,6 +41,12 @@ pub(super) fn handle(call: RequestCall<'_>) {
         Ok(request) => request,
         Err(error) => return call.responder.reject(format!("Mirror: {error}")),
     };
+    let can_describe = |topic: &str| call.broker.can_describe_topic(topic);
+    if let Some(response) =
+        MirrorService::serve_topic_query(&request.command, &call.metadata().image(), can_describe)
+    {
+        return send_response(call.responder, &response);
+    }
     let authorize = |operation| {
         let rejection =
             |code| MirrorResponse::refused(code, missing_permission_message(operation, "the cluster"));

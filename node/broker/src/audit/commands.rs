@@ -43,6 +43,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | AssessDeletion { .. }
         | DryRun(_)
         | PromotionPoints(_)
+        | ProtectedTopics(_)
         | Readers(_)
         | SchemaConflicts(_)
         | PreviewDeletion(_) => {

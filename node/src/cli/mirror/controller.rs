@@ -38,7 +38,8 @@ pub(super) async fn send_if_supported(
     }
 }
 
-async fn send_with_retries(
+/// Like [`send`], but returns the client's error.
+pub(super) async fn send_with_retries(
     client: &Client,
     command: &MirrorControlRequest,
 ) -> Result<MirrorControlReply, ClientError> {

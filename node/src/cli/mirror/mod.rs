@@ -6,6 +6,7 @@ mod controller;
 mod create;
 mod decisions;
 mod delete;
+mod deletion_queries;
 mod dry_run;
 mod failover;
 mod findings;

@@ -1,9 +1,10 @@
 //! The checks and warnings of `highwater topic delete` about the topics of mirrors.
 
-use super::controller::{promotion_points, send_if_supported, unexpected};
+use super::controller::{send_if_supported, unexpected};
 use super::delete::{loss_reason, only_copies_reason, only_copies_text, request_impact};
+use super::deletion_queries::{QueryError, format_level, query, query_mirrors, unchecked_reason};
 use highwater_core::ids::Offset;
-use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
+use highwater_core::metadata::{FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::deletion::{DeletionImpact, TargetOnlyOffsets};
 use highwater_mirror::finding::MirrorFinding;
@@ -16,7 +17,6 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::subscribers::subscribed_groups;
 use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
-use highwater_protocol::messages::ApiVersionsRequest;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,6 +42,8 @@ pub(in crate::cli) struct MirrorLosses {
     only_copies: Vec<String>,
     /// Why the deletion needs `--force`.
     refusals: Vec<String>,
+    /// Why the topics could not be compared with their sources, although a mirror may protect them.
+    unchecked: Option<String>,
     /// The topics whose offsets the cluster saves for their next copy.
     saved_offsets: Vec<String>,
     /// The writable partitions that may have records that were produced here.
@@ -55,17 +57,29 @@ pub(in crate::cli) struct MirrorLosses {
 }
 
 impl MirrorLosses {
-    /// Assesses the deletion of `topics`. Finds nothing if the cluster does not reveal its mirrors.
+    /// Assesses the deletion of `topics`. Finds nothing in a cluster that cannot have mirrors.
     pub(in crate::cli) async fn find(client: &Client, topics: &[String]) -> Self {
+        let level = format_level(client).await.filter(|level| *level >= FORMAT_MIRRORS);
+        let Some(level) = level else { return Self::default() };
+        match Self::assess_all(client, topics, level).await {
+            Ok(losses) => losses,
+            Err(error) => {
+                Self { unchecked: unchecked_reason(client, topics, &error).await, ..Self::default() }
+            }
+        }
+    }
+
+    /// Assesses the deletion of `topics`, or fails if the controller does not describe the mirrors.
+    async fn assess_all(client: &Client, topics: &[String], level: i16) -> Result<Self, QueryError> {
         let mut losses = Self::default();
-        let Ok(Some((level, mut mirrors))) = timeout(QUERY_TIMEOUT, query(client)).await else {
-            return losses;
-        };
+        let mut mirrors = query_mirrors(client).await?;
         if level >= FORMAT_REDUNDANCY {
             let mut others = topics.to_vec();
             others.retain(|name| mirrors.iter().flat_map(|it| &it.topics).all(|topic| topic.name != *name));
-            losses.migrated =
-                timeout(QUERY_TIMEOUT, promotion_points(client, others)).await.unwrap_or_default();
+            losses.migrated = match query(client, &MirrorControlRequest::PromotionPoints(others)).await? {
+                MirrorControlReply::PromotionPoints(points) => points,
+                _ => return Err(QueryError::Unsupported),
+            };
         }
         losses.migrated.assign_to(&mut mirrors);
         for mut status in mirrors.clone() {
@@ -91,7 +105,7 @@ impl MirrorLosses {
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
             losses.only_copies.extend(impact.only_copies);
         }
-        losses
+        Ok(losses)
     }
 
     fn add_writable(
@@ -121,6 +135,11 @@ impl MirrorLosses {
 
     /// Refuses a deletion that needs `--force`.
     pub(in crate::cli) fn check(&self) -> Result<(), CliError> {
+        if let Some(reason) = &self.unchecked {
+            return Err(CliError::new(format!(
+                "nothing is deleted, because {reason}\n  --force deletes without that check"
+            )));
+        }
         if self.refusals.is_empty() {
             return Ok(());
         }
@@ -281,33 +300,6 @@ fn produced_warning(partitions: &[WritablePartition]) -> Option<String> {
             lines.join("\n  ")
         )
     })
-}
-
-/// Returns the cluster's metadata format level and its mirrors.
-async fn query(client: &Client) -> Option<(i16, Vec<MirrorStatus>)> {
-    let request = ApiVersionsRequest {
-        client_software_name: "highwater-cli".to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-    };
-    let connection = client.any().await.ok()?;
-    let features = connection.send(&request).await.ok()?.finalized_features;
-    let level = features.iter().find(|feature| feature.name == FORMAT_FEATURE)?.max_version_level;
-    if level < FORMAT_MIRRORS {
-        return None;
-    }
-    let command = if level < FORMAT_REDUNDANCY {
-        MirrorControlRequest::Status { name: None }
-    } else {
-        MirrorControlRequest::Describe { name: None }
-    };
-    let mirrors = match highwater_mirror_link::send_command(&connection, &command).await.ok()? {
-        MirrorControlReply::Status(mirrors) => mirrors,
-        MirrorControlReply::Described(mirrors) => {
-            mirrors.into_iter().map(|(status, details)| MirrorStatus { details, ..status }).collect()
-        }
-        _ => return None,
-    };
-    Some((level, mirrors))
 }
 
 /// Returns the warning for those `deleted` topics that are `affected`.

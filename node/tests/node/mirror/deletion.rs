@@ -1,6 +1,6 @@
 //! The checks of `mirror delete --delete-topics` and `topic delete`.
 
-use super::harness::{Operator, numbers, start_broker, with_pair, with_test_settings};
+use super::harness::{Operator, numbers, start_broker, start_with_acls, with_pair, with_test_settings};
 use super::waves::create_orders;
 use crate::broker::harness::Serve;
 use crate::ports::stable_address;
@@ -250,5 +250,30 @@ fn a_downstream_mirror_does_not_block_a_rollback() {
         let downstream = start_broker();
         Operator::at(downstream.address()).mirror(new);
         new.run_ok(DELETE);
+    });
+}
+
+#[test]
+fn a_user_who_cannot_see_the_mirrors_needs_force_only_for_their_topics() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create copied earlier");
+        let create = format!("mirror create old --from {} --wait --topics", old.address);
+        new.run_ok(&format!("{create} earlier"));
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        new.run_ok(&format!("{create} copied"));
+        new.run_ok("topic create own");
+        // The cluster's first ACL denies it to everybody else.
+        new.run_ok("acl allow --user admin --operation all --cluster");
+
+        for topic in ["copied", "copied --dry-run", "earlier", "own copied"] {
+            new.assert_output(
+                &format!("topic delete {topic}"),
+                1,
+                "needs the describe permission on the cluster",
+            );
+        }
+        new.assert_output("topic delete own", 0, "topic own deleted");
+        new.assert_output("topic delete earlier --force", 0, "topic earlier deleted");
     });
 }
