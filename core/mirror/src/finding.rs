@@ -44,8 +44,8 @@ pub(crate) const COPY_PAUSED: &str = ", and the copy is paused.";
 pub(crate) const HIDDEN_SINCE_EARLIER_COPY: &str =
     "an earlier attempt copied it, but the mirror's user may no longer describe it.";
 
-/// The start of the sentence that explains why a group's offsets are not copied.
-pub(crate) const PARTITION_NOT_FOLLOWING: &str = " The partition is ";
+/// The start of the sentence that says that a pause keeps a group's offsets from being copied.
+pub(crate) const PARTITION_PAUSED: &str = " The partition is paused until ";
 
 /// The start of the text of [`nothing_to_copy`].
 pub const NOTHING_TO_COPY: &str = "There is nothing to copy";
@@ -235,7 +235,7 @@ impl MirrorFinding {
             return Self { verdict: FindingVerdict::Note, text, ..self };
         }
         let outdated_advice = self.text.split_once(" `highwater mirror attach ");
-        if let Some((cause, _)) = outdated_advice.or_else(|| self.text.split_once(PARTITION_NOT_FOLLOWING)) {
+        if let Some((cause, _)) = outdated_advice.or_else(|| self.text.split_once(PARTITION_PAUSED)) {
             let text = format!(
                 "{cause} `highwater group reset-offsets GROUP --topic TOPIC:PARTITION --to-offset OFFSET --execute` \
                  sets its position."

@@ -17,7 +17,7 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
-use crate::finding::{FindingVerdict, MirrorFinding, PARTITION_NOT_FOLLOWING};
+use crate::finding::{FindingVerdict, MirrorFinding, PARTITION_PAUSED};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{
@@ -402,16 +402,15 @@ impl<'a> TargetOffsets<'a> {
         };
         if let Some((partition, ..)) = desired.iter().filter(differs).find(|it| !can_follow(it)) {
             let (verdict, reason) = if is_paused {
-                (FindingVerdict::Differs, format!("paused until `highwater mirror resume {}`", self.mirror))
+                (
+                    FindingVerdict::Differs,
+                    format!("{PARTITION_PAUSED}`highwater mirror resume {}`.", self.mirror),
+                )
             } else {
-                (FindingVerdict::Pending, "not being copied".to_owned())
+                (FindingVerdict::Pending, " The partition is not being copied.".to_owned())
             };
             comparison.unsettled_groups.insert(group.id.clone());
-            comparison.findings.push(pair.finding(
-                verdict,
-                partition.partition,
-                &format!("{PARTITION_NOT_FOLLOWING}{reason}."),
-            ));
+            comparison.findings.push(pair.finding(verdict, partition.partition, &reason));
         }
         desired.retain(can_follow);
         if desired.iter().any(|it| differs(&it)) { desired } else { Vec::new() }
