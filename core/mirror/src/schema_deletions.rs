@@ -124,3 +124,12 @@ pub fn unresolved_ids_finding(ids: &[String]) -> Option<MirrorFinding> {
         MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
     })
 }
+
+/// Returns the decision about the subjects that the source hides from the mirror's user. It affects all topics, because a
+/// subject's name does not show which records use it.
+pub fn hidden_subjects_finding() -> MirrorFinding {
+    let text = "The source's schema registry has subjects that the mirror's user may not describe. They are not copied or \
+                updated, so records that use them may not decode here. At the source, give that user the describe \
+                permission on the topic '*'.";
+    MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
+}

@@ -20,7 +20,8 @@ pub use highwater_mirror::registry_settings::GlobalSettingDifference;
 use highwater_mirror::registry_settings::registry_mode_finding;
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
-    deferred_conflict_finding, deleted_subjects_finding, target_only_subjects_finding, unresolved_ids_finding,
+    deferred_conflict_finding, deleted_subjects_finding, hidden_subjects_finding,
+    target_only_subjects_finding, unresolved_ids_finding,
 };
 pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
 use highwater_mirror::selection::is_topic_left_out;
@@ -74,6 +75,8 @@ pub struct SchemaReport {
     pub staged_deletions: StagedDeletions,
     /// The source's ids that do not denote the same schema in the target, each with its subject.
     pub unresolved_ids: Vec<String>,
+    /// Whether the source's registry reports subjects that the mirror's user may not describe.
+    pub has_hidden_subjects: bool,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
     /// The global mode of the target's registry, if it rejects registrations and differs from the source's.
@@ -392,6 +395,7 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
         target_only_subjects,
         staged_deletions,
         unresolved_ids,
+        has_hidden_subjects,
         deviations,
         restrictive_mode,
         global_settings,
@@ -419,6 +423,7 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
     state.decisions.extend(restrictive_mode.as_deref().map(registry_mode_finding));
     state.decisions.extend(global_settings.iter().map(GlobalSettingDifference::finding));
     state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
+    state.decisions.extend(has_hidden_subjects.then(hidden_subjects_finding));
     state.notes = staged_deletions.findings();
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));

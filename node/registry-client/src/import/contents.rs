@@ -27,6 +27,9 @@ pub struct Contents {
     /// the user. Records may still carry it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) max_ids: BTreeMap<String, i32>,
+    /// Whether the registry has reported that it hides subjects from the user who read it.
+    #[serde(skip)]
+    has_hidden_subjects: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -52,6 +55,7 @@ impl Default for Contents {
             contexts: BTreeMap::new(),
             subjects: BTreeMap::new(),
             max_ids: BTreeMap::new(),
+            has_hidden_subjects: false,
         }
     }
 }
@@ -67,6 +71,7 @@ impl Contents {
     ) -> Result<Self, RegistryError> {
         let names = registry.subjects(Deleted::Included).await?;
         let mut contents = Self::read_subjects(registry, &names, known, progress).await?;
+        contents.has_hidden_subjects = registry.has_hidden_subjects().await? == Some(true);
         let mut highest_ids = contents.highest_ids();
         for context in registry.max_ids().await?.into_keys() {
             highest_ids.entry(context).or_default();
@@ -83,6 +88,11 @@ impl Contents {
             }
         }
         Ok(contents)
+    }
+
+    /// Whether the registry is known to have subjects that this snapshot lacks, because the user may not describe them.
+    pub const fn has_hidden_subjects(&self) -> bool {
+        self.has_hidden_subjects
     }
 
     /// Reads the part of `target` that an import of `source` can affect.
@@ -226,8 +236,13 @@ impl Contents {
     }
 
     /// Adds the versions that only `before` has as soft-deleted versions, because an import never deletes permanently.
+    /// A missing subject stays as it was while the registry hides subjects, because it may be one of them.
     pub(super) fn retain_purged(&mut self, before: &Self) {
         for (name, old) in &before.subjects {
+            if self.has_hidden_subjects && !self.subjects.contains_key(name) {
+                self.subjects.insert(name.clone(), old.clone());
+                continue;
+            }
             let subject = self.subjects.entry(name.clone()).or_default();
             let vanished = old.versions.iter().filter(|it| subject.version(it.version).is_none());
             let vanished: Vec<_> = vanished.map(|it| Version { deleted: true, ..it.clone() }).collect();

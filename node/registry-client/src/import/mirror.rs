@@ -175,6 +175,7 @@ impl Copier {
                 followed,
             },
             unresolved_ids,
+            has_hidden_subjects: self.contents.has_hidden_subjects(),
             deviations,
             global_settings,
             restrictive_mode: mode

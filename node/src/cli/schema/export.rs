@@ -26,7 +26,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
     args.target.run(|registry| async move {
         let failed = |error: RegistryError| error.of_command("nothing was exported");
         let contents = read(&registry, &Contents::default()).await.map_err(failed)?;
-        let is_partial = registry.has_hidden_subjects().await.map_err(failed)? == Some(true);
+        let is_partial = contents.has_hidden_subjects();
         let mut out = io::stdout().lock();
         writeln!(out, "{}", contents.to_json())?;
         out.flush()?;

@@ -407,6 +407,25 @@ fn check_lists_the_schema_conflicts_that_would_block_the_selected_topics() {
 }
 
 #[test]
+fn subjects_that_the_source_hides_stay_and_need_a_decision() {
+    let settings = ["authorizer.class.name=StandardAuthorizer", "allow.everyone.if.no.acl.found=true"];
+    let mut flags = vec!["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"];
+    flags.extend(settings.into_iter().flat_map(|setting| ["--set", setting]));
+    let (source, target) = (Broker::with(&flags, &[]), Broker::with(&flags, &[]));
+    source.run("topic create orders").ok();
+    register(&source, "com.Shared", "\"double\"");
+    let source_flags = format!("--from {} --schemas {}", source.address, url(&source));
+    target.run(&format!("mirror create old {source_flags} --no-acls --wait")).ok();
+
+    // The subject's first ACL hides it from everybody else.
+    source.run("acl allow --user ann --operation read --topic com.Shared").ok();
+    let hidden = "has subjects that the mirror's user may not describe";
+    target.run("mirror promote old").assert_exit(1, &[hidden, "--accept schemas"]);
+    assert!(query(&target, "schema list").contains("com.Shared"));
+    assert!(target.run(&format!("mirror check {source_flags}")).out.contains(hidden));
+}
+
+#[test]
 fn check_reads_the_registry() {
     let source = broker();
     let target = broker();

@@ -4,7 +4,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
-use highwater_mirror::schema_deletions::deferred_conflict_finding;
+use highwater_mirror::schema_deletions::{deferred_conflict_finding, hidden_subjects_finding};
 use highwater_mirror::selection::is_topic_unselected;
 use highwater_mirror_link::schemas::SchemaConflict;
 use highwater_operations::CliError;
@@ -35,17 +35,27 @@ pub(super) async fn check_registry(
             return Ok(vec![MirrorFinding::new(FindingVerdict::Unknown, sentence)]);
         }
     };
+    let mut findings = compare(&contents, catalog, target).await;
+    findings.extend(contents.has_hidden_subjects().then(hidden_subjects_finding));
+    Ok(findings)
+}
+
+async fn compare(
+    contents: &Contents,
+    catalog: &SourceCatalog,
+    target: Option<TargetRegistry>,
+) -> Vec<MirrorFinding> {
     let not_compared = |reason: String| {
         let sentence =
             format!("It is unknown whether the source's schemas conflict with this cluster's: {reason}.");
-        Ok(vec![MirrorFinding::new(FindingVerdict::Note, sentence)])
+        vec![MirrorFinding::new(FindingVerdict::Note, sentence)]
     };
     let Some(TargetRegistry { registry, topics_of_other_mirrors }) = target else {
         return not_compared("this cluster was not reached".to_owned());
     };
-    match preview_conflicts(&contents, registry).await {
+    match preview_conflicts(contents, registry).await {
         Ok(conflicts) => {
-            Ok(conflicts.iter().map(|it| conflict_finding(it, catalog, &topics_of_other_mirrors)).collect())
+            conflicts.iter().map(|it| conflict_finding(it, catalog, &topics_of_other_mirrors)).collect()
         }
         Err(error) => not_compared(error.to_string()),
     }
