@@ -60,8 +60,7 @@ impl SelectionArgs {
         if self.no_exclusions {
             return Some(SELECT_ALL.to_owned());
         }
-        let whole_names = end_exclusion.iter().filter(|value| may_be_distinguished_name(value));
-        let mut values = Vec::from_iter(whole_names.map(|name| name.replace(',', "\\,")));
+        let mut values = Vec::from_iter(end_exclusion.iter().flat_map(|value| exact_names(value)));
         values.extend_from_slice(end_exclusion);
         (!values.is_empty()).then(|| expression(&values.join(",")))
     }
@@ -146,8 +145,11 @@ impl SelectionArgs {
         add(&mut options.excluded_topics, &self.exclude_topics.join(",").replace(char::is_whitespace, ","));
         add(&mut options.excluded_groups, &self.exclude_groups.join(","));
         add(&mut options.excluded_acls, &self.exclude_acls.join(","));
-        for name in self.exclude_acls.iter().filter(|value| may_be_distinguished_name(value)) {
-            add(&mut options.excluded_acls, &name.replace(',', "\\,"));
+        for name in self.exclude_groups.iter().flat_map(|value| exact_names(value)) {
+            add(&mut options.excluded_groups, &name);
+        }
+        for name in self.exclude_acls.iter().flat_map(|value| exact_names(value)) {
+            add(&mut options.excluded_acls, &name);
         }
         for name in self.exclude_settings.iter().map(|name| name.trim()) {
             if name.is_empty()
@@ -174,8 +176,8 @@ pub(super) struct EarlierExclusions<'a> {
 /// Removes the exclusions that `typed` lists, whether of topics, groups, ACLs or settings. One that does not exist is only
 /// reported, so that the command can be repeated. Fails if it overlaps or resembles an exclusion without being equal to it.
 pub(super) fn end_exclusions(options: &mut MirrorOptions, typed: &str) -> Result<(), CliError> {
-    if may_be_distinguished_name(typed) {
-        end_exclusion(options, &typed.replace(',', "\\,"));
+    for name in exact_names(typed) {
+        end_exclusion(options, &name);
     }
     for part in alternatives(typed).into_iter().map(str::trim).filter(|it| !it.is_empty()) {
         if end_exclusion(options, part) {
@@ -239,6 +241,29 @@ fn may_be_distinguished_name(value: &str) -> bool {
     parts.len() > 1 && !value.contains(['|', '\\']) && parts.iter().all(|part| part.contains('='))
 }
 
+/// Returns a regular expression for each entry of `value` that may be a name, although it reads as a list or as a regular
+/// expression, such as `auth0|5f7c`, `svc+ci`, `CORP\deploy` or `CN=ann,O=shop`. An exclusion covers both readings,
+/// because a missed exclusion copies access that the operator meant to leave behind.
+fn exact_names(value: &str) -> Vec<String> {
+    let is_special = |sign: char| EXPRESSION_SIGNS.contains(&sign) || matches!(sign, '|' | ',');
+    let may_be_name = |entry: &&str| {
+        let has_escapes = entry.split('\\').skip(1).any(|rest| !rest.starts_with(char::is_alphanumeric));
+        entry.contains(is_special) && !entry.contains(['*', '[', ']', '{', '}']) && !has_escapes
+    };
+    let escape = |name: &str| {
+        let mut escaped = String::new();
+        for sign in name.chars() {
+            if is_special(sign) || sign == '.' {
+                escaped.push('\\');
+            }
+            escaped.push(sign);
+        }
+        escaped
+    };
+    let entries = value.split(',').chain(may_be_distinguished_name(value).then_some(value));
+    entries.map(str::trim).filter(may_be_name).map(escape).collect()
+}
+
 /// Iterates over the entries of a list that are neither wildcards nor regular expressions.
 fn whole_names(list: &str) -> impl Iterator<Item = &str> {
     let entries = alternatives(list).into_iter().map(str::trim);
@@ -284,7 +309,19 @@ fn alternative(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::expression;
+    use super::{Pattern, PatternLimits, exact_names, expression};
+
+    #[test]
+    fn a_name_with_the_signs_of_an_expression_matches_itself() {
+        for name in ["auth0|5f7c", "svc+ci@corp.com", r"CORP\deploy", "HOST1$", "CN=Joe (ops),O=shop"] {
+            let pattern = expression(&exact_names(name).join(","));
+            assert!(Pattern::compile(&pattern, PatternLimits::FILTER).unwrap().matches(name), "{pattern}");
+        }
+        assert_eq!(exact_names("bob,app(prod)"), [r"app\(prod\)"]);
+        for plain in ["ann,bob", "app-[0-9]+", "app-.*|web", r"e\+1", r"CN=ann\,O=shop"] {
+            assert!(exact_names(plain).is_empty(), "{plain}");
+        }
+    }
 
     #[test]
     fn names_wildcards_and_expressions_mean_what_people_expect() {
