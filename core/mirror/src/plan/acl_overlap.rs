@@ -2,7 +2,9 @@
 //!
 //! Where the answer is uncertain, as for two different networks, ACLs overlap and neither contains the other.
 
-use highwater_core::security::{Acl, Acls, Operation, PatternType, Permission, Resource, WILDCARD};
+use highwater_core::security::{
+    Acl, Acls, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
+};
 use std::net::IpAddr;
 
 /// Splits a deny ACL into one part for each operation that it denies.
@@ -41,6 +43,22 @@ pub(super) fn may_share_requests(first: &Acl, second: &Acl) -> bool {
     let shares_operation =
         first.operation == second.operation || [first.operation, second.operation].contains(&Operation::All);
     shares_operation && shares_user(first, second) && narrower_by_name(first, second).is_some()
+}
+
+/// Whether `grant` lets a user create any topic again, after `revoked` allowed that in the other way. `Create` on the
+/// cluster and `Create` on every topic are equivalent.
+pub(super) fn restores_topic_creation(grant: &Acl, revoked: &Acl) -> bool {
+    let covers_all_topics = |acl: &Acl| {
+        acl.resource_type == ResourceType::Cluster
+            || (acl.resource_type == ResourceType::Topic
+                && acl.pattern == PatternType::Literal
+                && acl.name == WILDCARD)
+    };
+    grant.resource_type != revoked.resource_type
+        && [grant, revoked].into_iter().all(covers_all_topics)
+        && grant.operation == Operation::Create
+        && matches!(revoked.operation, Operation::Create | Operation::All)
+        && shares_user(grant, revoked)
 }
 
 pub(super) fn shares_user(first: &Acl, second: &Acl) -> bool {

@@ -2,7 +2,9 @@
 
 use super::acl_access::AccessComparison;
 use super::acl_narrowing::is_administrative;
-use super::acl_overlap::{enclosing, may_share_requests, narrower_by_name, shares_user};
+use super::acl_overlap::{
+    enclosing, may_share_requests, narrower_by_name, restores_topic_creation, shares_user,
+};
 use super::acls::{is_fence, narrow_to_topic};
 use super::exclusions::forget_command;
 use super::follow::SyncDraft;
@@ -220,8 +222,9 @@ impl SyncDraft<'_> {
             names.any(|name| grant.covers_name(name) && access.would_open(grant, name, source_acls))
         };
         let revoked = self.revoked_grants().find(|revoked| {
-            may_share_requests(grant, revoked)
-                && (grant.resource_type != ResourceType::Topic || reopens_topic(revoked))
+            let reopens_resource = may_share_requests(grant, revoked)
+                && (grant.resource_type != ResourceType::Topic || reopens_topic(revoked));
+            reopens_resource || restores_topic_creation(grant, revoked)
         })?;
         let detail = if revoked == grant { String::new() } else { format!(" ({revoked})") };
         let sentence = format!(

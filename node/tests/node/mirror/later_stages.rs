@@ -404,3 +404,31 @@ fn ending_an_exclusion_fails_exactly_while_another_mirror_withholds_the_same_gra
         assert!(new.run_ok("acl list").contains("ann"));
     });
 }
+
+#[test]
+fn a_user_whose_name_reads_as_a_pattern_is_excluded_until_the_exclusion_ends() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user auth0|5f7c --operation read --group billing");
+        start_stage(old, new, "orders --exclude-acls bob,auth0|5f7c");
+        assert!(!new.run_ok("acl list").contains("auth0"));
+        new.run_ok("mirror create old --end-exclusion auth0|5f7c");
+        assert!(new.run_ok("acl list").contains("auth0|5f7c"));
+    });
+}
+
+#[test]
+fn a_later_stage_does_not_restore_the_creation_of_topics_in_its_other_form() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --cluster --topic *");
+        old.run_ok("acl allow --user creator --operation create --cluster");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        new.run_ok("acl remove --user creator");
+        old.run_ok("acl allow --user creator --operation create --topic *");
+        start_stage(old, new, "refunds");
+        assert!(!new.run_ok("acl list").contains("creator"));
+        new.assert_output("mirror promote old", 1, "it would restore access that was revoked here");
+    });
+}
