@@ -9,7 +9,7 @@ use crate::promotion_points::{PromotionPoints, copied_ends, foreign_copy_finding
 use crate::selection::MirrorSelection;
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use highwater_core::batch::BatchHeader;
-use highwater_core::ids::{BrokerId, Offset, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, PlanContext, Topic};
 use std::ops::Range;
 
@@ -45,8 +45,6 @@ pub fn plan_checks(
     reports: &PartitionReports,
     source: &SourceLogs,
 ) -> Vec<ContentCheck> {
-    let is_compacted =
-        image.topic_config(context.node, context.static_config, topic.id).cleanup_policy.compact;
     let uncompared_end = |(&partition, _): (&_, _)| {
         let report = reports.get(&TopicPartition { topic_id: topic.id, partition })?;
         let is_compared =
@@ -60,7 +58,21 @@ pub fn plan_checks(
         ))
     });
     let Some((source_id, ends)) = copied else { return Vec::new() };
-    let checks = source.covered_ranges(topic, source_id, &ends).into_iter().map(|(partition, offsets)| {
+    plan_checks_up_to(image, context, topic, source_id, &ends, source)
+}
+
+/// Returns the checks for the offsets before `ends` that the source's topic with the id `source_id` covers.
+pub(crate) fn plan_checks_up_to(
+    image: &MetadataImage,
+    context: PlanContext<'_>,
+    topic: &Topic,
+    source_id: TopicId,
+    ends: &[Option<Offset>],
+    source: &SourceLogs,
+) -> Vec<ContentCheck> {
+    let is_compacted =
+        image.topic_config(context.node, context.static_config, topic.id).cleanup_policy.compact;
+    let checks = source.covered_ranges(topic, source_id, ends).into_iter().map(|(partition, offsets)| {
         let id = TopicPartition { topic_id: topic.id, partition };
         let leader = image.partition(id).and_then(|it| it.leader);
         ContentCheck { topic: topic.name.to_string(), id, leader, offsets, is_compacted }

@@ -18,7 +18,7 @@
 //! | [`saved_settings`] | which settings of a deleted copy need a decision | the active controller |
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
 //! | [`promotion`] | whether a copy is complete | the active controller |
-//! | [`deletion`], [`confirmation`] | which records and groups the deletion of copies affects | the active controller |
+//! | [`deletion`], [`confirmation`], [`source_compaction`] | which records and groups the deletion of copies affects | the active controller |
 //! | [`readers`] | which clients keep a copy from being deleted | each broker |
 //! | [`message`] | the messages between commands, controller and leaders | |
 //!
@@ -56,4 +56,5 @@ pub mod schema_levels;
 pub mod selection;
 pub mod settings;
 pub mod share_usage;
+pub mod source_compaction;
 pub mod status;

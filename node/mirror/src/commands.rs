@@ -241,7 +241,7 @@ impl MirrorService {
         let reports = self.collect_reports(&name).await;
         let image = self.host.image();
         // A failed read confirms nothing, so all records and groups then count as affected.
-        let logs = self.confirm_records(&run, &topics, &reports).await;
+        let logs = self.confirm_before_deletion(&run, &topics, &reports).await;
         let logs = logs.unwrap_or_else(|error| SourceLogs::failed(&error));
         let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
         let impact = DeletionImpact::new(&image, &name, &topics, &reports, &logs, &groups);

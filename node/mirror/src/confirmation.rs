@@ -15,6 +15,7 @@ use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorBrokerReply, MirrorBrokerRequest};
 use highwater_mirror::plan::is_tiered;
+use highwater_mirror::source_compaction::{SAMPLE_COUNT, compacts_earlier, plan_sample};
 use highwater_mirror::status::PartitionReports;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
@@ -65,11 +66,65 @@ impl MirrorService {
         for topic in topics.iter().filter_map(|name| image.topic(name)) {
             checks.extend(plan_checks(&image, self.plan_context(), topic, reports, &logs));
         }
-        let batches = self.collect_last_batches(&checks).await;
         let names = Vec::from_iter(logs.ends.keys().map(String::as_str));
         source.cluster().refresh(Some(&names)).await.map_err(|error| source.describe_error(&error))?;
+        logs.mismatches = self.find_mismatches(source, &checks).await?;
+        Ok(logs)
+    }
+
+    /// Like [`Self::confirm_records`], and also distrusts the partitions from which the source may have compacted records.
+    pub(crate) async fn confirm_before_deletion(
+        self: &Arc<Self>,
+        run: &MirrorRun,
+        names: &[String],
+        reports: &PartitionReports,
+    ) -> Result<SourceLogs, SourceError> {
+        let mut logs = self.confirm_records(run, names, reports).await?;
+        let (source, _) = run.source()?;
+        let image = self.host.image();
+        let context = self.plan_context();
+        let mut compacted = Vec::new();
+        for original in source.topic_settings(logs.ends.keys().cloned().collect()).await? {
+            let topic =
+                image.topic(&original.name).filter(|it| compacts_earlier(&image, context, it, &original));
+            let Some(topic) = topic else { continue };
+            compacted.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|(&partition, _)| TopicPartition { topic_id: topic.id, partition }),
+            );
+        }
+        let sample = |index| {
+            let topics = names.iter().filter_map(|name| image.topic(name));
+            Vec::from_iter(
+                topics.flat_map(|topic| plan_sample(&image, context, topic, reports, &logs, index)),
+            )
+        };
+        let samples = Vec::from_iter((0..SAMPLE_COUNT).map(sample));
+        let comparisons = Vec::from_iter(samples.iter().map(|checks| self.find_mismatches(source, checks)));
+        for mismatches in join_all(comparisons).await {
+            // A sample that cannot be read proves nothing, because either cluster's retention may have deleted it.
+            let differing =
+                mismatches?.into_iter().filter(|(_, mismatch)| *mismatch == ContentMismatch::Diverged);
+            compacted.extend(differing.map(|(id, _)| id));
+        }
+        for id in compacted {
+            logs.mismatches.entry(id).or_insert(ContentMismatch::Unknown);
+        }
+        Ok(logs)
+    }
+
+    /// Compares the batch of each of `checks` with the source's, and returns the partitions that it does not confirm.
+    async fn find_mismatches(
+        self: &Arc<Self>,
+        source: &SourceClient,
+        checks: &[ContentCheck],
+    ) -> Result<SortedMap<TopicPartition, ContentMismatch>, SourceError> {
+        let batches = self.collect_last_batches(checks).await;
+        let mut mismatches = SortedMap::new();
         let mut by_leader: SortedMap<BrokerId, Vec<Probe<'_>>> = SortedMap::new();
-        for check in &checks {
+        for check in checks {
             match batches.get(&check.id) {
                 // The target's cleaner has left nothing to compare.
                 Some(None) if check.is_compacted => continue,
@@ -80,20 +135,20 @@ impl MirrorService {
                 }
                 _ => {}
             }
-            logs.mismatches.insert(check.id, ContentMismatch::Unknown);
+            mismatches.insert(check.id, ContentMismatch::Unknown);
         }
         let comparisons =
             Vec::from_iter(by_leader.into_iter().map(|(leader, probes)| compare(source, leader, probes)));
         for compared in join_all(comparisons).await {
             for (id, is_same) in compared? {
                 if is_same {
-                    logs.mismatches.remove(&id);
+                    mismatches.remove(&id);
                 } else {
-                    logs.mismatches.insert(id, ContentMismatch::Diverged);
+                    mismatches.insert(id, ContentMismatch::Diverged);
                 }
             }
         }
-        Ok(logs)
+        Ok(mismatches)
     }
 
     /// Asks the target's leaders for their batches. Omits the partitions whose leader does not reply.

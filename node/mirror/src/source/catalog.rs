@@ -167,6 +167,15 @@ impl SourceClient {
         Ok(())
     }
 
+    /// Returns those of the topics `names` whose settings can be read, with only their names and settings.
+    pub(crate) async fn topic_settings(&self, names: Vec<String>) -> Result<Vec<SourceTopic>, SourceError> {
+        let described = self.describe_configs(resource_type::TOPIC, &names).await?;
+        let readable = described.into_iter().filter(|(_, result)| !result.error_code.is_error());
+        Ok(readable
+            .map(|(name, result)| with_settings(SourceTopic { name, ..SourceTopic::default() }, result))
+            .collect())
+    }
+
     /// Fills in the settings of the topics in `catalog`. Takes them from `previous` if it has the same topic
     /// with the same id and the topic is not in `reread`, and otherwise from the source. A topic whose settings
     /// cannot be read is moved from the catalog's topics to its `findings` or `missing_permissions`.

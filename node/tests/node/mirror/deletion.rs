@@ -1,6 +1,8 @@
 //! The checks of `mirror delete --delete-topics` and `topic delete`.
 
-use super::harness::{Operator, numbers, start_broker, start_with_acls, with_pair, with_test_settings};
+use super::harness::{
+    Operator, eventually, numbers, start_broker, start_with_acls, with_pair, with_test_settings,
+};
 use super::waves::create_orders;
 use crate::broker::harness::Serve;
 use crate::ports::stable_address;
@@ -275,5 +277,38 @@ fn a_user_who_cannot_see_the_mirrors_needs_force_only_for_their_topics() {
         }
         new.assert_output("topic delete own", 0, "topic own deleted");
         new.assert_output("topic delete earlier --force", 0, "topic earlier deleted");
+    });
+}
+
+#[test]
+fn deleting_records_that_only_the_source_has_compacted_needs_force() {
+    let start = || with_test_settings(Serve::ephemeral()).set("log.cleaner.backoff.ms=100").start();
+    with_pair(start, |old, new| {
+        old.run_ok("topic create events intact --partitions 1");
+        old.run_ok(
+            "topic create states --partitions 1 -c cleanup.policy=compact -c min.compaction.lag.ms=86400000",
+        );
+        let produce = |topic: &str| {
+            assert_eq!(old.run(&format!("produce {topic} --key-separator :"), "key:value\n").code, 0);
+        };
+        ["events", "events", "states", "intact", "intact"].into_iter().for_each(produce);
+        new.run_ok(&format!("mirror create old --from {} --keep-longer --wait", old.address));
+        new.run_ok("topic delete events states intact --dry-run");
+
+        old.run_ok("topic alter states -c min.compaction.lag.ms=0");
+        old.run_ok(
+            "topic alter events -c cleanup.policy=compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0",
+        );
+        eventually("compacted", || {
+            produce("events");
+            let records = old.run_ok("consume events --json");
+            let first: serde_json::Value = serde_json::from_str(records.lines().next().unwrap()).unwrap();
+            if first["offset"] == 0 { records } else { "compacted".to_owned() }
+        });
+        old.run_ok("topic alter events -c cleanup.policy=delete");
+        for step in ["mirror status old", "mirror failover old"] {
+            new.run_ok(step);
+            new.assert_output("topic delete events states intact", 1, "no longer has: events, states.");
+        }
     });
 }
