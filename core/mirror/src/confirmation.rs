@@ -9,7 +9,7 @@ use crate::promotion_points::{PromotionPoints, copied_ends, foreign_copy_finding
 use crate::selection::MirrorSelection;
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use highwater_core::batch::BatchHeader;
-use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, PlanContext, Topic};
 use std::ops::Range;
 
@@ -45,34 +45,33 @@ pub fn plan_checks(
     reports: &PartitionReports,
     source: &SourceLogs,
 ) -> Vec<ContentCheck> {
-    let uncompared_end = |(&partition, _): (&_, _)| {
-        let report = reports.get(&TopicPartition { topic_id: topic.id, partition })?;
+    let uncompared_end = |id| {
+        let report = reports.get(&id)?;
         let is_compared =
             matches!(report.state, CopyState::Copying | CopyState::Stopped(MirrorStop::Diverged(_)));
         (!is_compared).then_some(report.end)
     };
-    let copied = copied_ends(image, topic.id).or_else(|| {
-        Some((
-            image.mirrors().topic(topic.id)?.source_id,
-            topic.partitions.iter().map(uncompared_end).collect(),
-        ))
-    });
-    let Some((source_id, ends)) = copied else { return Vec::new() };
-    plan_checks_up_to(image, context, topic, source_id, &ends, source)
+    plan_checks_up_to(image, context, topic, source, uncompared_end)
 }
 
-/// Returns the checks for the offsets before `ends` that the source's topic with the id `source_id` covers.
+/// Returns the checks for the copied offsets of `topic` that the source covers. For a partition that is still being
+/// copied, `current_end` returns the end of those offsets, or `None` to omit the partition.
 pub(crate) fn plan_checks_up_to(
     image: &MetadataImage,
     context: PlanContext<'_>,
     topic: &Topic,
-    source_id: TopicId,
-    ends: &[Option<Offset>],
     source: &SourceLogs,
+    current_end: impl Fn(TopicPartition) -> Option<Offset>,
 ) -> Vec<ContentCheck> {
+    let copied = copied_ends(image, topic.id).or_else(|| {
+        let ids =
+            topic.partitions.iter().map(|(&partition, _)| TopicPartition { topic_id: topic.id, partition });
+        Some((image.mirrors().topic(topic.id)?.source_id, ids.map(current_end).collect()))
+    });
+    let Some((source_id, ends)) = copied else { return Vec::new() };
     let is_compacted =
         image.topic_config(context.node, context.static_config, topic.id).cleanup_policy.compact;
-    let checks = source.covered_ranges(topic, source_id, ends).into_iter().map(|(partition, offsets)| {
+    let checks = source.covered_ranges(topic, source_id, &ends).into_iter().map(|(partition, offsets)| {
         let id = TopicPartition { topic_id: topic.id, partition };
         let leader = image.partition(id).and_then(|it| it.leader);
         ContentCheck { topic: topic.name.to_string(), id, leader, offsets, is_compacted }

@@ -5,9 +5,7 @@
 use crate::catalog::SourceTopic;
 use crate::confirmation::{ContentCheck, plan_checks_up_to};
 use crate::deletion::SourceLogs;
-use crate::promotion_points::copied_ends;
 use crate::status::PartitionReports;
-use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::{MetadataImage, PlanContext, Topic};
 
 /// The number of batches of each partition that [`plan_sample`] compares, at equal distances from the log start on.
@@ -36,17 +34,8 @@ pub fn plan_sample(
     index: i64,
 ) -> Vec<ContentCheck> {
     assert!((0..SAMPLE_COUNT).contains(&index), "a sample lies within the copied offsets");
-    let reported_end = |(&partition, _): (&_, _)| {
-        reports.get(&TopicPartition { topic_id: topic.id, partition }).map(|it| it.end)
-    };
-    let copied = copied_ends(image, topic.id).or_else(|| {
-        Some((
-            image.mirrors().topic(topic.id)?.source_id,
-            topic.partitions.iter().map(reported_end).collect(),
-        ))
-    });
-    let Some((source_id, ends)) = copied else { return Vec::new() };
-    let mut checks = plan_checks_up_to(image, context, topic, source_id, &ends, source);
+    let reported_end = |id| reports.get(&id).map(|report| report.end);
+    let mut checks = plan_checks_up_to(image, context, topic, source, reported_end);
     checks.retain(|check| !check.is_compacted);
     for check in &mut checks {
         let distance = (check.offsets.end.0 - check.offsets.start.0) / SAMPLE_COUNT;
