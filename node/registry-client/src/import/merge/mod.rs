@@ -31,13 +31,13 @@ pub struct Merge {
 impl Merge {
     /// Plans a merge without writing. Fails if any version cannot be merged.
     pub async fn prepare(target: Registry, source: &Contents) -> Result<Self, RegistryError> {
-        if target.has_hidden_subjects().await? == Some(true) {
+        let mut present = Contents::read(&target, &Contents::default(), &|_, _| {}).await?;
+        if present.has_hidden_subjects() {
             return Err(RegistryError::Invalid(
                 "the registry has subjects that you may not describe\n  merge as a user who may describe all topics"
                     .to_owned(),
             ));
         }
-        let mut present = Contents::read(&target, &Contents::default(), &|_, _| {}).await?;
         let with_aliases = Contents::read_target(&target, source, &present).await?;
         present.subjects.extend(with_aliases.subjects);
         let placement = Placement::of(source, &present)?;
