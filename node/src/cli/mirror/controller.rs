@@ -3,7 +3,9 @@
 use highwater_client::ClientError;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::{ReportBackoff, format_name_list};
-use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope, STILL_READING};
+use highwater_mirror::message::{
+    DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope, STILL_READING,
+};
 use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
@@ -36,6 +38,12 @@ pub(super) async fn send_if_supported(
         Err(ClientError::Kafka(ErrorCode::InvalidRequest, _)) => Ok(None),
         Err(error) => Err(failure(&error)),
     }
+}
+
+/// Returns the notes of the dry run `query`. There are none if the controller does not support it.
+pub(super) async fn dry_run_notes(client: &Client, query: DryRunRequest) -> Result<Vec<String>, CliError> {
+    let reply = send_if_supported(client, &MirrorControlRequest::DryRun(query)).await?;
+    reply.map_or(Ok(Vec::new()), notes)
 }
 
 /// Like [`send`], but returns the client's error.

@@ -258,8 +258,7 @@ async fn preview(
 /// already ended this mirror's, because two mirrors with the same exclusion could otherwise never end it.
 async fn check_exclusions_ended(client: &Client, query: Option<DryRunRequest>) -> Result<(), CliError> {
     let Some(query) = query else { return Ok(()) };
-    let reply = controller::send_if_supported(client, &MirrorControlRequest::DryRun(query)).await?;
-    let remaining = reply.map(controller::notes).transpose()?.unwrap_or_default();
+    let remaining = controller::dry_run_notes(client, query).await?;
     if remaining.is_empty() {
         return Ok(());
     }

@@ -5,7 +5,7 @@
 
 use super::controller;
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::message::{DryRunRequest, MirrorControlRequest};
+use highwater_mirror::message::DryRunRequest;
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_operations::CliError;
@@ -53,8 +53,7 @@ pub(super) async fn check_none_wait(
 /// Refuses if the controller's reply to `query`, a [`DryRunRequest::MovedConsumers`], names any group. If the controller
 /// cannot read the source, the command itself reports that.
 pub(super) async fn check_none_may_wait(client: &Client, query: DryRunRequest) -> Result<(), CliError> {
-    let reply = controller::send_if_supported(client, &MirrorControlRequest::DryRun(query)).await?;
-    let groups = reply.map(controller::notes).transpose()?.unwrap_or_default();
+    let groups = controller::dry_run_notes(client, query).await?;
     if groups.is_empty() {
         return Ok(());
     }
