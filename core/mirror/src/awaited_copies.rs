@@ -1,7 +1,7 @@
 //! The topics that an earlier attempt has copied, and that a mirror should copy again.
 //!
 //! A source lists only the topics that the mirror's user may describe, so a topic that an ACL has hidden since the
-//! earlier attempt looks deleted. The history knows its name, so the mirror can request the topic and tell the two apart.
+//! earlier attempt looks deleted. The history knows its name, so the mirror can request the topic to distinguish the two.
 
 use crate::finding::{FindingVerdict, HIDDEN_SINCE_EARLIER_COPY, MirrorFinding};
 use crate::message::MirrorRejection;

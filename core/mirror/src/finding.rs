@@ -44,7 +44,7 @@ pub(crate) const COPY_PAUSED: &str = ", and the copy is paused.";
 pub(crate) const HIDDEN_SINCE_EARLIER_COPY: &str =
     "an earlier attempt copied it, but the mirror's user may no longer describe it.";
 
-/// The start of the sentence that says that a pause keeps a group's offsets from being copied.
+/// The start of the sentence about a pause that keeps a group's offsets from being copied.
 pub(crate) const PARTITION_PAUSED: &str = " The partition is paused until ";
 
 /// The start of the text of [`nothing_to_copy`].

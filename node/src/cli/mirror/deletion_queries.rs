@@ -66,7 +66,7 @@ pub(super) async fn query_mirrors(client: &Client) -> Result<Vec<MirrorStatus>, 
 }
 
 /// Explains why the deletion of `topics` needs `--force` after `error` has prevented the checks. Returns `None` if no
-/// mirror protects any of them, or if the controller runs a release that cannot tell.
+/// mirror protects any of them, or if the controller runs a release that does not support the query.
 pub(super) async fn unchecked_reason(
     client: &Client,
     topics: &[String],
