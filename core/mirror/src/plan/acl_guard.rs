@@ -5,6 +5,7 @@
 //! that neither cluster gave. The invariant ignores what a fence denies to producers, and what an excluded
 //! deny ACL takes from a grant that is not excluded.
 
+use super::acl_advice::removal_advice;
 use super::acl_overlap::{enclosing, intersect, is_contained, narrower_by_name, split_by_operation};
 use super::acls::{acl_difference_finding, is_fence, narrow_to_topic};
 use super::follow::SyncDraft;
@@ -191,7 +192,8 @@ impl<'a> AclGuard<'a> {
         }
         let reason = self.reason_to_keep(acl)?;
         let sentence = format!(
-            "This ACL no longer follows the source, and stays because {reason}: {acl}. `highwater acl remove` ends it."
+            "This ACL no longer follows the source, and stays because {reason}: {acl}. {}",
+            removal_advice(acl, self.topics)
         );
         Some(acl_difference_finding(acl, self.topics, sentence))
     }

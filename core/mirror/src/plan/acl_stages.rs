@@ -1,6 +1,7 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
+use super::acl_advice::removal_advice;
 use super::acl_narrowing::is_administrative;
 use super::acl_overlap::{
     enclosing, may_share_requests, narrower_by_name, restores_topic_creation, shares_user,
@@ -58,9 +59,7 @@ fn unchecked_administrator_finding(grant: &Acl) -> MirrorFinding {
 /// Reports an excluded `acl` that stays for another stage, as `reason` explains. A grant that also opens a copy needs a decision, because the
 /// operator has asked for the opposite.
 fn retained_exclusion_finding(acl: &Acl, reason: &str, topics: &TargetTopics) -> MirrorFinding {
-    let sentence = format!(
-        "This excluded ACL stays {reason}: {acl}. If no client needs it, `highwater acl remove` ends it."
-    );
+    let sentence = format!("This excluded ACL stays {reason}: {acl}. {}", removal_advice(acl, topics));
     let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
     let can_open_copies = acl.permission == Permission::Allow
         && (acl.resource_type == ResourceType::Topic || is_administrative(acl));
@@ -647,7 +646,7 @@ impl SyncDraft<'_> {
                     _ => "Another mirror copied",
                 };
                 let sentence =
-                    format!("{origin} this ACL, and {reason}: {acl}. `highwater acl remove` ends it.");
+                    format!("{origin} this ACL, and {reason}: {acl}. {}", removal_advice(acl, topics));
                 let exposed = topics.exposed_by(self.image(), acl);
                 self.findings.push(
                     MirrorFinding::new(FindingVerdict::Note, sentence)
@@ -678,7 +677,8 @@ impl SyncDraft<'_> {
             && Authorizer::from_config(self.context.static_config).is_some();
         is_open.then(|| {
             let sentence = format!(
-                "Another mirror copied this ACL, and the source has removed it: {acl}. `highwater acl remove` ends it."
+                "Another mirror copied this ACL, and the source has removed it: {acl}. {}",
+                removal_advice(acl, topics)
             );
             let copies = Vec::from_iter(topics.names(TopicOrigin::Copied));
             MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(copies).needing(Decision::Acls)

@@ -2,6 +2,7 @@
 //! only read the metadata image; the active controller appends the records that they return.
 
 mod acl_access;
+mod acl_advice;
 mod acl_guard;
 mod acl_narrowing;
 mod acl_overlap;

@@ -228,3 +228,15 @@ fn a_paused_mirror_is_not_deleted_while_a_revoked_administrator_stays() {
         new.run_ok(delete);
     });
 }
+
+#[test]
+fn the_advice_about_an_unchecked_acl_says_what_its_removal_opens_or_blocks() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        old.run_ok("acl deny --user eve --operation read --topic refunds");
+        complete_stage(old, new, "orders");
+        start_stage(old, new, "refunds --no-acls");
+        let refusal = new.assert_output("mirror promote old", 1, "User:eve. It restricts its user's grants");
+        assert!(refusal.contains("every topic for User:eve. If no client of orders needs it"), "{refusal}");
+    });
+}
