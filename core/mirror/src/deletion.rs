@@ -203,6 +203,11 @@ impl DeletionImpact {
         status.sync_failure.is_some() || self.retained_at_source.contains_key(topic)
     }
 
+    /// Whether the controller has compared the writable `topic` with a readable source.
+    pub fn has_compared_writable(&self, topic: &str) -> bool {
+        self.source_failure.is_none() && self.retained_at_source.contains_key(topic)
+    }
+
     /// Compares `log`, the offsets of a writable partition, with the source. If they are unknown, assumes that the
     /// partition still has all copied records.
     pub fn target_only_offsets(
@@ -317,7 +322,7 @@ fn is_contained_in_source(
 }
 
 /// Whether `topic delete` must compare the topic `name` with a source first. That applies to the topics of mirrors, and
-/// to those of deleted mirrors while their source has a mirror, or while a mirror selects their name.
+/// to those of deleted mirrors if they have failed over, if their source has a mirror, or if a mirror selects their name.
 pub fn is_protected(image: &MetadataImage, name: &str) -> bool {
     let Some(topic) = image.topic(name) else { return false };
     let mirrors = image.mirrors();
@@ -325,9 +330,11 @@ pub fn is_protected(image: &MetadataImage, name: &str) -> bool {
         return true;
     }
     let Some(origin) = mirrors.history().topic(topic.id) else { return false };
-    mirrors.iter().any(|(mirror, definition)| {
-        definition.cluster_id == origin.cluster_id
-            || selection_of(image, mirror)
-                .is_some_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
-    })
+    let has_failed_over = !origin.failover_ends.is_empty();
+    has_failed_over
+        || mirrors.iter().any(|(mirror, definition)| {
+            definition.cluster_id == origin.cluster_id
+                || selection_of(image, mirror)
+                    .is_some_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
+        })
 }

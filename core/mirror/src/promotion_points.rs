@@ -63,12 +63,7 @@ impl PromotionPoints {
             let preferred = replacing.filter(|&index| has_same_source(&mirrors[index]));
             let index = preferred.or_else(|| mirrors.iter().position(has_same_source)).or(replacing);
             let Some(status) = index.and_then(|index| mirrors.get_mut(index)) else { continue };
-            let partition =
-                |index| PartitionStatus { index: PartitionIndex(index), leader: None, report: None };
-            let partitions = (0..).take(topic.partitions).map(partition).collect();
-            // Only this phase can express an unknown end.
-            let phase = MirrorPhase::FailedOver(topic.ends());
-            status.topics.push(TopicStatus { name, phase, is_paused: false, source_growth: 0, partitions });
+            status.topics.push(topic.status(name));
         }
     }
 
@@ -81,6 +76,12 @@ impl PromotionPoints {
         for topic in &status.topics {
             self.0.remove(&topic.name);
         }
+    }
+
+    /// Describes the topics that became writable through a failover.
+    pub fn failed_over_topics(&self) -> Vec<TopicStatus> {
+        let topics = self.0.iter().filter(|(_, topic)| topic.has_failed_over());
+        topics.map(|(name, topic)| topic.status(name.clone())).collect()
     }
 
     /// Returns the names of the topics.
@@ -156,7 +157,7 @@ impl PromotionPoints {
             (0..copy.partitions).map(|index| format!("\n  partition {index} {}", copy.describe(index)));
         Some(format!(
             "{topic} was migrated by a deleted mirror and was not compared with the source, so this may be the only \
-             copy of its records{}",
+             copy of its records, including copied ones that the source has deleted since{}",
             String::from_iter(points)
         ))
     }
@@ -212,8 +213,21 @@ impl WritableTopic {
         (0..self.partitions).map(|index| self.end(index)).collect()
     }
 
+    /// Describes the topic as a mirror's status would.
+    fn status(&self, name: String) -> TopicStatus {
+        let partition = |index| PartitionStatus { index: PartitionIndex(index), leader: None, report: None };
+        let partitions = (0..).take(self.partitions).map(partition).collect();
+        // Only this phase can express an unknown end.
+        let phase = MirrorPhase::FailedOver(self.ends());
+        TopicStatus { name, phase, is_paused: false, source_growth: 0, partitions }
+    }
+
+    const fn has_failed_over(&self) -> bool {
+        !self.origin.failover_ends.is_empty()
+    }
+
     const fn verb(&self) -> &'static str {
-        if self.origin.failover_ends.is_empty() { "promoted" } else { "failed over" }
+        if self.has_failed_over() { "failed over" } else { "promoted" }
     }
 
     fn describe(&self, index: usize) -> String {

@@ -3,6 +3,7 @@
 use super::controller;
 use super::findings::{FindingsReport, section};
 use super::topic_deletion::{UNKNOWN_CONSUMERS, check_no_consumers};
+use super::writable_partitions::{WritablePartition, writable_partitions};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -108,6 +109,7 @@ async fn delete(client: &Client, args: &DeleteArgs) -> Result<Deleted, CliError>
             all.iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id).count() == 1;
         impact = check_impact(client, args, status, &deleted.deleted_topics, is_last_mirror).await?;
         deleted.report_impact(args, status, &impact);
+        deleted.found.notes.extend(kept_records_note(client, status, &impact).await);
     }
     let notes = send_deletion(client, args, &deleted).await?;
     deleted.found.notes.extend(notes);
@@ -401,14 +403,31 @@ fn remaining_findings(status: &MirrorStatus, deleted: &[String]) -> FindingsRepo
 
 /// Asks the controller what the deletion of the mirror and its copies affects.
 async fn assess(client: &Client, status: &MirrorStatus) -> DeletionImpact {
-    let is_copying_offsets = status.sync_failure.is_none() && !status.copied_groups.is_empty();
-    if !is_copying_offsets && status.topics.iter().all(|topic| topic.phase.is_writable()) {
+    if status.sync_failure.is_some() && status.copies().is_empty() {
         return DeletionImpact::default();
     }
-    let copies = status.topics.iter().filter(|topic| !topic.phase.is_writable());
-    let impact = request_impact(client, &status.name, copies.map(|topic| topic.name.clone()).collect()).await;
+    let topics = status.topics.iter().map(|topic| topic.name.clone()).collect();
+    let impact = request_impact(client, &status.name, topics).await;
     // A controller of an earlier release rejects the request.
     impact.unwrap_or_else(|_| DeletionImpact::from_status(status))
+}
+
+/// Names the copied records of the topics that stay, if a readable source lacks them. Only a mirror can find them.
+async fn kept_records_note(
+    client: &Client,
+    status: &MirrorStatus,
+    impact: &DeletionImpact,
+) -> Option<String> {
+    let compared = status.topics.iter().filter(|topic| impact.has_compared_writable(&topic.name));
+    let partitions = writable_partitions(client, &Vec::from_iter(compared.cloned()), impact).await;
+    let ranges = Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_copied));
+    (!ranges.is_empty()).then(|| {
+        format!(
+            "The source lacks these copied records or has not confirmed them, so a new copy may not bring them back \
+             after `topic delete`: {}.",
+            format_name_list(&ranges)
+        )
+    })
 }
 
 /// Has the controller compare `topics` with the source of `mirror`.

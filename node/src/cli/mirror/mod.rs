@@ -22,6 +22,7 @@ pub(super) mod values;
 mod verify;
 mod wait;
 mod waiting_consumers;
+mod writable_partitions;
 
 use clap::{Args, Subcommand};
 use highwater_command_support::Output;

@@ -3,10 +3,10 @@
 use super::controller::{send_if_supported, unexpected};
 use super::delete::{loss_reason, only_copies_reason, only_copies_text, request_impact};
 use super::deletion_queries::{QueryError, format_level, query, query_mirrors, unchecked_reason};
-use highwater_core::ids::Offset;
+use super::writable_partitions::{WritablePartition, writable_partitions};
 use highwater_core::metadata::{FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_core::sorted::SortedSet;
-use highwater_mirror::deletion::{DeletionImpact, TargetOnlyOffsets};
+use highwater_mirror::deletion::DeletionImpact;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
@@ -16,13 +16,9 @@ use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::subscribers::subscribed_groups;
-use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
-use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The longest that one query delays a deletion.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest that the comparison with one source delays a deletion.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a deletion waits for readers to disappear, because a broker may not have noticed a disconnect yet.
@@ -99,12 +95,13 @@ impl MirrorLosses {
             losses.migrated.retain_uncompared(&mut status, &impact);
             let writable = status.topics.iter().filter(|it| it.phase.is_writable()).map(|it| it.name.clone());
             losses.recopied.extend(impact.recopied_topics(&status, &mirrors, &writable.collect()));
-            losses.add_writable(&status, &impact, writable_partitions(client, &status, &impact).await);
+            losses.add_writable(&status, &impact, writable_partitions(client, &status.topics, &impact).await);
             losses
                 .refusals
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
             losses.only_copies.extend(impact.only_copies);
         }
+        losses.refusals.extend(uncompared_failover_reason(client, &losses.migrated).await);
         Ok(losses)
     }
 
@@ -114,15 +111,13 @@ impl MirrorLosses {
         impact: &DeletionImpact,
         partitions: Vec<WritablePartition>,
     ) {
-        let at_risk = partitions.iter().filter(|it| !it.target_only.copied.is_empty());
+        let at_risk = partitions.iter().filter(|it| it.has_unconfirmed_copies());
         let mut topics = Vec::from_iter(at_risk.map(|it| it.name.topic.clone()));
         topics.dedup();
         self.only_copies.extend_from_slice(&topics);
         if topics.iter().any(|topic| impact.should_protect_writable(status, topic)) {
             // `--force` also deletes the records that were produced here, so the refusal lists them too.
-            let lines = partitions
-                .iter()
-                .filter_map(|it| it.describe(it.target_only.copied.iter().chain(&it.target_only.produced)));
+            let lines = partitions.iter().filter_map(WritablePartition::describe_all);
             let advice = format!(
                 "The source lacks these records or has not confirmed them. If a node of either cluster is down, repeat \
                  the command once it is back. `highwater consume` saves them:\n      {}",
@@ -238,47 +233,19 @@ async fn assess(client: &Client, status: &MirrorStatus, level: i16) -> DeletionI
     DeletionImpact::unconfirmed(status, reason)
 }
 
-/// A partition of a promoted or failed-over topic.
-struct WritablePartition {
-    name: PartitionName,
-    /// Whether its leader has reported its offsets.
-    is_readable: bool,
-    target_only: TargetOnlyOffsets,
-}
-
-impl WritablePartition {
-    /// Returns a line that lists `ranges`, or `None` if there is nothing to report.
-    fn describe<'a>(&self, ranges: impl Iterator<Item = &'a Range<Offset>>) -> Option<String> {
-        let name = format!("{} partition {}", self.name.topic, self.name.partition.0);
-        if !self.is_readable {
-            return Some(format!("{name}: its offsets could not be read"));
-        }
-        let ranges = Vec::from_iter(ranges.map(|it| format!("{} to {}", it.start, it.end.plus(-1))));
-        (!ranges.is_empty()).then(|| format!("{name}: offsets {}", ranges.join(" and ")))
-    }
-}
-
-/// Reads the offsets of the writable topics in `status`, and compares them with those of the source.
-async fn writable_partitions(
-    client: &Client,
-    status: &MirrorStatus,
-    impact: &DeletionImpact,
-) -> Vec<WritablePartition> {
-    let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
-    let partitions = Vec::from_iter(writable.flat_map(|topic| {
-        topic.partitions.iter().map(|it| PartitionName { topic: topic.name.clone(), partition: it.index })
-    }));
-    let list = |position| timeout(QUERY_TIMEOUT, offsets::list(client, &partitions, position));
-    let starts = list(EARLIEST).await.ok().and_then(Result::ok).unwrap_or_default();
-    let ends = list(LATEST).await.ok().and_then(Result::ok).unwrap_or_default();
-    let compared = partitions.iter().filter_map(|name| {
-        let topic = status.topics.iter().find(|topic| topic.name == name.topic)?;
-        let log = starts.get(name).zip(ends.get(name)).map(|(&start, &end)| Offset(start)..Offset(end));
-        let is_readable = log.is_some();
-        let target_only = impact.target_only_offsets(topic, name.partition, log);
-        Some(WritablePartition { name: name.clone(), is_readable, target_only })
-    });
-    compared.collect()
+/// Explains a refusal to delete failed-over topics that no mirror compares with their source. The refusal lasts while
+/// they have copied records, because a standby may have kept records that the source has lost.
+async fn uncompared_failover_reason(client: &Client, migrated: &PromotionPoints) -> Option<String> {
+    let nothing_confirmed = DeletionImpact::default();
+    let partitions = writable_partitions(client, &migrated.failed_over_topics(), &nothing_confirmed).await;
+    partitions.iter().any(WritablePartition::has_unconfirmed_copies).then(|| {
+        format!(
+            "These records are in failed-over topics, and no mirror confirms that the source has them:\n      {}\n    \
+             `highwater consume` saves them. After a rehearsal, create the mirror again without --wait, so that this \
+             command can compare them with the source.",
+            Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_all)).join("\n      ")
+        )
+    })
 }
 
 fn recopy_warning(topics: &SortedSet<String>) -> Option<String> {
@@ -292,8 +259,7 @@ fn recopy_warning(topics: &SortedSet<String>) -> Option<String> {
 }
 
 fn produced_warning(partitions: &[WritablePartition]) -> Option<String> {
-    let lines =
-        Vec::from_iter(partitions.iter().filter_map(|it| it.describe(it.target_only.produced.iter())));
+    let lines = Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_produced));
     (!lines.is_empty()).then(|| {
         format!(
             "a new copy does not bring back the records that were produced here:\n  {}",

@@ -178,7 +178,7 @@ fn replacing_a_former_copy_with_one_of_another_source_needs_force() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         new.mirror(old);
-        new.run_ok("mirror failover old");
+        new.run_ok("mirror promote old");
         new.run_ok("mirror delete old --force");
         let other_source = start_broker();
         let other = Operator::at(other_source.address());
@@ -310,5 +310,40 @@ fn deleting_records_that_only_the_source_has_compacted_needs_force() {
             new.run_ok(step);
             new.assert_output("topic delete events states intact", 1, "no longer has: events, states.");
         }
+    });
+}
+
+/// Copies ten records with `--keep-longer`, makes the topic writable with `cutover`, and deletes four at the source.
+fn keep_trimmed_records(old: &Operator, new: &Operator, cutover: &str) {
+    old.run_ok("topic create orders --partitions 1");
+    old.produce("orders", 0..10);
+    new.run_ok(&format!("mirror create old --from {} --keep-longer --wait", old.address));
+    new.run_ok(&format!("mirror {cutover} old"));
+    old.run_ok("topic trim orders --before-offset 4 --execute");
+}
+
+#[test]
+fn deleting_a_mirror_names_the_kept_records_that_the_source_lacks() {
+    with_pair(start_broker, |old, new| {
+        keep_trimmed_records(old, new, "promote");
+        for command in ["mirror delete old --dry-run", "mirror delete old"] {
+            new.assert_output(command, 0, "orders partition 0: offsets 0 to 3.");
+        }
+        new.assert_output("topic delete orders", 0, "including copied ones");
+    });
+}
+
+#[test]
+fn a_failed_over_topic_needs_force_without_its_mirror_while_it_has_copied_records() {
+    with_pair(start_broker, |old, new| {
+        keep_trimmed_records(old, new, "failover");
+        new.produce("orders", 10..12);
+        new.run_ok("mirror delete old");
+        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9 and 10 to 11");
+        new.run_ok(&format!("mirror create old --from {}", old.address));
+        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 3 and 10 to 11");
+        new.run_ok("mirror delete old");
+        new.run_ok("topic trim orders --before-offset 10 --execute");
+        new.run_ok("topic delete orders");
     });
 }

@@ -356,7 +356,7 @@ fn the_position_in_a_failed_over_topic_needs_a_decision_until_the_source_reaches
     check_rollback(6, |old, new| {
         new.run_ok("mirror failover old");
         new.run_ok("mirror delete old");
-        new.run_ok("topic delete orders");
+        new.run_ok("topic delete orders --force");
         new.mirror(old);
         new.assert_output("mirror promote old --dry-run", 1, "It had reached 6 in partition 0.");
         commit(old, 6);

@@ -302,7 +302,9 @@ fn a_selected_topic_that_failed_over_and_lacks_records_is_a_difference() {
         old.run_ok("topic trim orders --before-offset 4 --execute");
         new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 3");
         old.run_ok("topic delete orders");
-        let output = new.assert_output("topic delete orders --dry-run", 0, "0 was failed over at offset 10");
+        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9");
+        let output =
+            new.assert_output("topic delete orders --dry-run --force", 0, "0 was failed over at offset 10");
         assert!(output.contains("partition 1 was added later"), "{output}");
     });
 }
