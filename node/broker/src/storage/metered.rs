@@ -221,6 +221,10 @@ impl Disk for MeteredDisk {
         self.disk.create_dir(path)
     }
 
+    fn create_private_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.create_private_dir(path)
+    }
+
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.remove_dir(path)
     }

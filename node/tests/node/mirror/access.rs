@@ -221,3 +221,13 @@ fn a_second_attempt_names_the_groups_that_it_may_no_longer_list() {
         new.run_ok("mirror promote old --accept offsets");
     });
 }
+
+#[test]
+fn other_accounts_cannot_read_the_credentials_in_the_metadata_log() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let dir = tempfile::tempdir().unwrap();
+    let _broker = super::harness::with_test_settings(crate::broker::harness::Serve::at(dir.path())).start();
+    let mode = std::fs::metadata(dir.path().join("__cluster_metadata-0")).unwrap().permissions().mode();
+    assert_eq!(mode & 0o007, 0, "{mode:o}");
+}

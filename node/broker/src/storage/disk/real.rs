@@ -13,7 +13,7 @@ use crate::runtime::os;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -78,6 +78,10 @@ impl Disk for RealDisk {
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         run_blocking(|| fs::create_dir(path))
+    }
+
+    fn create_private_dir(&self, path: &Path) -> io::Result<()> {
+        run_blocking(|| fs::DirBuilder::new().mode(0o770).create(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {

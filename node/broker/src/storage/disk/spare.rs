@@ -314,6 +314,10 @@ impl Disk for SpareSpaceDisk {
         self.0.retry_if_full(|| self.0.disk.create_dir(path))
     }
 
+    fn create_private_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.retry_if_full(|| self.0.disk.create_private_dir(path))
+    }
+
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.0.disk.remove_dir(path)
     }

@@ -479,7 +479,11 @@ impl DataDir {
             config.spare_bytes = self.metadata_spare_bytes;
         }
         let dir = self.path.join(dir_name(topic, tp.partition));
-        let is_new = match self.context.disk.create_dir(&dir) {
+        // The metadata log contains secrets, such as the credentials with which mirrors log in to their sources.
+        let disk = &self.context.disk;
+        let created =
+            if topic == METADATA_TOPIC { disk.create_private_dir(&dir) } else { disk.create_dir(&dir) };
+        let is_new = match created {
             Ok(()) => true,
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => false,
             Err(e) => return Err(LogError::io("create", &dir)(e)),
