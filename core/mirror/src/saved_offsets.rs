@@ -230,15 +230,18 @@ fn pending_remedy(
     if !selection.is_group_selected(group) {
         return format!("After a trial, wait for that, and then {}", lookup_advice(group, &saved.topic));
     }
-    let group = shell_quote(group);
-    let command = if !left.is_empty() && !saved.is_share {
-        format!("mirror attach {mirror} {group} --execute --topic {}", saved.topic)
+    let quoted = shell_quote(group);
+    let advice = if !left.is_empty() && !saved.is_share {
+        format!(
+            "`highwater mirror attach {mirror} {quoted} --execute --topic {}` then gives it the source's offsets.",
+            saved.topic
+        )
     } else {
-        format!("group delete-offsets {group} --topic {}", saved.topic)
+        format!("wait for that. Then, {}", release_advice(group, &saved.topic))
     };
     format!(
-        "After a trial, `highwater {command}` then gives it the source's offsets. Only before the copy catches up, \
-         `highwater mirror forget {cluster_id} --group {group} --execute` discards them."
+        "After a trial, {advice} Only before the copy catches up, \
+         `highwater mirror forget {cluster_id} --group {quoted} --execute` discards them."
     )
 }
 
@@ -258,8 +261,7 @@ fn restored_remedy(
         Some((copy, selection))
             if saved.is_share && selection.is_group_selected(group) && copy.phase == MirrorPhase::Copying =>
         {
-            let command = format!("highwater group delete-offsets {quoted} --topic {}", saved.topic);
-            format!("After a trial, `{command}` gives it the source's offsets.")
+            format!("After a trial, {}", release_advice(group, &saved.topic))
         }
         Some((copy, selection))
             if selection.is_group_selected(group)
@@ -277,6 +279,17 @@ fn restored_remedy(
         }
         _ => format!("After a trial, {}", lookup_advice(group, &saved.topic)),
     }
+}
+
+/// Returns the end of a sentence that says how a group can follow the source again without `mirror attach`. A group that
+/// has offsets in neither cluster may start at the end of the topic.
+fn release_advice(group: &str, topic: &str) -> String {
+    format!(
+        "if the source has offsets for it, `highwater group delete-offsets {} --topic {topic}` gives it those. If the \
+         source has none, {}",
+        shell_quote(group),
+        reset_advice(group, topic, &PartitionOffsets::new())
+    )
 }
 
 /// Like [`reset_advice`], for a group that no mirror reads. Its recorded offsets at the source may be outdated.
