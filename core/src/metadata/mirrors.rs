@@ -231,6 +231,9 @@ pub enum CopiedRule {
     KeepLonger,
     /// A name in the `--exclude-settings` of a deleted mirror. Occurs only in a [`SourceHistory`].
     ExcludedSetting(String),
+    /// The name of a topic that this mirror had when the topic was last deleted. While the mirror selects the name, no
+    /// other mirror of its source copies it. Requires metadata format level 8.
+    ReservedName(String),
 }
 
 impl CopiedRule {

@@ -7,6 +7,7 @@ use crate::{MirrorService, commit_error};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, Record, SavedOffsetsState};
 use highwater_core::sorted::SortedSet;
+use highwater_mirror::awaited_copies::reserve_names;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::idle_groups::resolve_copied_offsets;
 use highwater_mirror::message::{
@@ -165,6 +166,7 @@ impl MirrorService {
             None => rollback::record_unsaved_offsets(image, topics, now),
         };
         records.extend(rollback::record_repeated_copies(image, topics));
+        records.extend(reserve_names(image, topics));
         records.extend(saved_settings::save(image, topics));
         records
     }

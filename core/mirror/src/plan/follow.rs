@@ -5,6 +5,7 @@
 
 use super::acl_stages::compile_exclusion;
 use super::{history, mirrored_topics, source_record, topic_record};
+use crate::awaited_copies::reserved_by_siblings;
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
     COPY_PAUSED, DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding,
@@ -95,11 +96,13 @@ pub fn follow(
     draft.report_leftover_grants(catalog, &topics);
     draft.report_applied_blocks(&topics);
     draft.follow_values(catalog, &topics);
+    let reserved = reserved_by_siblings(image, name);
     for source in &catalog.topics {
-        match image.topic(&source.name) {
+        match (image.topic(&source.name), reserved.get(&source.name)) {
             _ if draft.is_full() => break,
-            Some(topic) => draft.follow_topic(source, topic),
-            None => draft.create_topic(source, &mut ids, now),
+            (Some(topic), _) => draft.follow_topic(source, topic),
+            (None, Some(owner)) => draft.report_reserved_name(&source.name, owner),
+            (None, None) => draft.create_topic(source, &mut ids, now),
         }
     }
     if image.mirrors().is_standby(name) {
@@ -290,6 +293,17 @@ impl SyncDraft<'_> {
         self.add_records(plan.records);
         let topic = self.image().topic_by_id(id).expect("the draft has created it").clone();
         self.follow_settings(source, &topic, None, false);
+    }
+
+    /// Reports a `topic` that is missing until the mirror `owner`, which had the deleted copy, copies it again.
+    fn report_reserved_name(&mut self, topic: &str, owner: &str) {
+        let is_paused = self.image().mirrors().get(owner).is_some_and(|it| it.is_paused);
+        let verdict = if is_paused { FindingVerdict::Differs } else { FindingVerdict::Pending };
+        let text = format!(
+            "it waits for the mirror {owner}, which had its last copy. Resume that mirror if it is paused, or hand the \
+             topic over with `highwater mirror create {owner} --exclude-topics TOPIC`."
+        );
+        self.add_topic_finding(verdict, topic, text);
     }
 
     fn follow_topic(&mut self, source: &SourceTopic, topic: &Topic) {

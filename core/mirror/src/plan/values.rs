@@ -248,6 +248,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::DeletedCopy(_)
                 | CopiedRule::KeepLonger
                 | CopiedRule::ExcludedSetting(_)
+                | CopiedRule::ReservedName(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

@@ -1,6 +1,6 @@
 //! Two mirrors of one source exist at once, and what the first has copied also affects the topics of the second.
 
-use super::harness::{Operator, start_with_acls, with_pair};
+use super::harness::{Operator, start_broker, start_with_acls, with_pair};
 
 const LIMIT: &str = "share.delivery.count.limit";
 
@@ -78,5 +78,27 @@ fn the_last_mirror_is_not_deleted_while_an_earlier_stage_has_late_records() {
         new.assert_output("mirror delete second", 1, "Save them with `highwater consume orders`");
         new.run_ok("mirror create second --exclude-topics orders");
         new.run_ok("mirror delete second");
+    });
+}
+
+#[test]
+fn a_deleted_copy_returns_to_its_own_mirror_while_that_selects_it() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders refunds");
+        new.run_ok(&format!(
+            "mirror create ledger --from {} --topics orders* --keep-longer --wait",
+            old.address
+        ));
+        new.mirror(old);
+        new.run_ok("mirror pause ledger");
+        new.run_ok("topic delete orders");
+        new.assert_output("mirror verify old", 1, "orders: it waits for the mirror ledger");
+        new.run_ok("mirror resume ledger");
+        new.run_ok("mirror create ledger --wait");
+        new.assert_output("mirror verify old", 0, "orders: the mirror ledger has it");
+
+        new.run_ok("mirror create ledger --exclude-topics orders");
+        new.run_ok("topic delete orders");
+        assert!(new.run_ok("mirror create old --wait").contains("orders, refunds"));
     });
 }
