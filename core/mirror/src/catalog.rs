@@ -122,6 +122,11 @@ impl SourceTopic {
     pub fn is_compacted(&self) -> bool {
         self.setting("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     }
+
+    /// Whether the topic's `cleanup.policy` lets its retention limits delete records.
+    pub(crate) fn applies_retention(&self) -> bool {
+        self.setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
+    }
 }
 
 /// Returns the ACL that `promote --fence` creates at the source to deny all writes to `topic`.

@@ -47,6 +47,12 @@ pub(crate) const HIDDEN_SINCE_EARLIER_COPY: &str =
 /// The start of the sentence about a pause that keeps a group's offsets from being copied.
 pub(crate) const PARTITION_PAUSED: &str = " The partition is paused until ";
 
+/// The part of a finding that follows the offsets that a copy's own retention has deleted too early.
+pub(crate) const EXPIRED_EARLY: &str = " were deleted here, and the source keeps them.";
+
+/// The end of the sentence that says that the source has lost data. The operator's choices follow it.
+pub(crate) const DAMAGE_SUSPECTED: &str = "so it may run on an empty or an old disk.";
+
 /// The start of the text of [`nothing_to_copy`].
 pub const NOTHING_TO_COPY: &str = "There is nothing to copy";
 
@@ -208,6 +214,11 @@ impl MirrorFinding {
         self.text.ends_with(ONLY_COPY_WARNING)
     }
 
+    /// Whether this finding names records that a copy has deleted although the source keeps them.
+    pub fn is_expired_early(&self) -> bool {
+        self.text.contains(EXPIRED_EARLY)
+    }
+
     /// Whether this finding names topics that are not copied because their names are taken in the target.
     pub fn is_name_taken(&self) -> bool {
         self.text.starts_with(NAME_TAKEN)
@@ -241,6 +252,12 @@ impl MirrorFinding {
                  sets its position."
             );
             return Self { text, ..self };
+        }
+        if let Some((cause, _)) = self.text.split_once(DAMAGE_SUSPECTED) {
+            return Self { text: format!("{cause}{DAMAGE_SUSPECTED}"), ..self };
+        }
+        if let Some((loss, _)) = self.text.split_once(EXPIRED_EARLY) {
+            return Self { text: format!("{loss}{EXPIRED_EARLY}"), ..self };
         }
         if self.text.starts_with(RECREATED_AT_SOURCE) {
             return Self { text: RECREATED_AT_SOURCE.to_owned(), ..self };

@@ -9,6 +9,8 @@
 //! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
 //! | [`awaited_copies`] | which topics of an earlier attempt must be copied again | the active controller |
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
+//! | [`source_damage`] | whether the source has lost its data, so that its changes must not follow | the active controller |
+//! | [`early_expiry`] | whether a copy has deleted records that the source keeps | the active controller |
 //! | [`ownership`] | which cluster controls an ACL or a subject | the active controller |
 //! | [`registry_settings`] | which other global settings of the schema registry need a decision | the active controller |
 //! | [`schema_levels`] | which compatibility levels are the target's own | the active controller |
@@ -35,6 +37,7 @@ pub mod copy;
 pub mod decision;
 pub mod deletion;
 mod doubtful_offsets;
+pub mod early_expiry;
 pub mod error;
 pub mod finding;
 pub mod idle_groups;

@@ -28,6 +28,7 @@ const COPIED_DEFAULTS: [&str; 11] = [
 ];
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
+const UNLIMITED: &str = "-1";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The properties of a mirror topic in the target that determine how the source topic's settings are
@@ -79,6 +80,11 @@ impl TargetTopic<'_> {
                 _ if is_write_fence(name, source_value) => current.get(name).cloned(),
                 _ if self.current.is_none() => self.copied_value(source, name),
                 SettingRule::Follows => self.copied_value(source, name),
+                SettingRule::IncreaseOnly
+                    if name.starts_with("retention.") && self.expires_alone(source, current) =>
+                {
+                    Some(UNLIMITED.to_owned())
+                }
                 SettingRule::IncreaseOnly if source_retains_longer => source_value.map(str::to_owned),
                 SettingRule::IncreaseOnly | SettingRule::Once => current.get(name).cloned(),
             };
@@ -117,6 +123,15 @@ impl TargetTopic<'_> {
             }
             _ => self.translate(source),
         }
+    }
+
+    /// Whether only the copy, with the explicit `settings`, still applies retention limits. `--keep-longer` does not copy
+    /// a change of `cleanup.policy`, and the old policy must not delete the records until the operator has decided.
+    fn expires_alone(&self, source: &SourceTopic, settings: &ConfigMap) -> bool {
+        let rule = SettingRule::for_setting(CLEANUP_POLICY, self.has_local_retention, self.options);
+        rule == SettingRule::Once
+            && !source.applies_retention()
+            && self.effective_value(settings, CLEANUP_POLICY).is_some_and(|policy| policy.contains("delete"))
     }
 
     /// Whether the setting `name` follows the source, so that the target cannot have another value.
@@ -260,7 +275,7 @@ impl TargetTopic<'_> {
 }
 
 /// Whether the setting `name` deletes records with `target_value` that it retains with `source_value`.
-fn deletes_more(name: &str, target_value: &str, source_value: &str) -> bool {
+pub(crate) fn deletes_more(name: &str, target_value: &str, source_value: &str) -> bool {
     if name == CLEANUP_POLICY {
         let is_at_source = |policy: &str| split_list(source_value).any(|it| it.eq_ignore_ascii_case(policy));
         return !split_list(target_value).all(is_at_source);

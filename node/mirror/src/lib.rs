@@ -25,6 +25,7 @@ mod copying;
 mod creating;
 mod dial;
 mod dry_run;
+mod early_expiry;
 mod groups;
 mod host;
 mod jobs;

@@ -372,6 +372,8 @@ async fn sync_catalog(
     let catalog = Arc::new(catalog);
     run.syncing.last_round.lock().catalog = Some(catalog.clone());
     let mut findings = apply_catalog(mirrors, &run.name, &catalog).await?;
+    let reports = run.syncing.last_round.lock().reports.clone();
+    findings.extend(mirrors.early_expiry_findings(run, &catalog, &reports).await?);
     let open = plan::OpenCopies::find(&mirrors.host.image(), mirrors.plan_context(), &run.name);
     if let Some((open, access)) = open.zip(default_access) {
         findings.extend(match access {

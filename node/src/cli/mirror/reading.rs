@@ -58,16 +58,6 @@ pub(super) async fn logs(cluster: &SourceClient, topic_partitions: &[Lane]) -> R
     Ok(starts.into_iter().filter_map(log).collect())
 }
 
-/// Returns the first offset with a timestamp at or after `time`, if any.
-pub(super) async fn first_since(
-    cluster: &SourceClient,
-    topic_partition: &Lane,
-    time: Timestamp,
-) -> Result<Option<Offset>, SourceError> {
-    let found = list(cluster, std::slice::from_ref(topic_partition), time).await?;
-    Ok(found.get(topic_partition).copied().filter(|offset| *offset >= Offset::ZERO))
-}
-
 async fn list(
     cluster: &SourceClient,
     topic_partitions: &[Lane],

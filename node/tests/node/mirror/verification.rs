@@ -193,7 +193,8 @@ fn records_deleted_only_in_the_target_count_as_a_difference() {
     new.run_ok("mirror create old --no-exclusions");
     new.run_ok("mirror status --wait");
     new.assert_output("mirror verify old", 1, "the offsets 0 to 4 were deleted here");
-    new.assert_output("mirror promote old", 0, "promoted without old records");
+    new.assert_output("mirror promote old", 1, "--accept gaps");
+    new.assert_output("mirror promote old --accept gaps", 0, "promoted without old records");
 }
 
 #[test]
@@ -365,4 +366,23 @@ fn wait_fails_while_the_offsets_of_a_group_cannot_be_read() {
     old.run_ok("acl deny --user * --operation all --group billing");
     new.assert_output("mirror create old --wait", 1, "cannot be compared in full");
     new.run_ok("mirror create old --exclude-groups billing --wait");
+}
+
+#[test]
+fn a_copy_that_keeps_longer_stops_expiring_records_when_the_source_only_compacts() {
+    let (source, target) = (start_broker(), start_with_fast_retention());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders --partitions 1 --config retention.ms=3600000");
+    old.produce("orders", 0..5);
+    new.run_ok(&format!("mirror create old --from {} --keep-longer --wait", old.address));
+    old.run_ok("topic alter orders --config cleanup.policy=compact");
+    new.assert_output("mirror verify old", 1, "retention.ms is -1 instead of 3600000");
+
+    new.run_ok("mirror create old --exclude-settings retention.ms");
+    new.run_ok("topic alter orders --config retention.ms=1");
+    new.until_empty("orders");
+    new.run_ok("mirror create old --no-exclusions");
+    new.run_ok("topic alter orders --config cleanup.policy=compact");
+    new.assert_output("mirror verify old", 1, "0 to 4 were deleted here, and the source keeps them");
+    new.assert_output("mirror promote old", 1, "--accept gaps");
 }

@@ -16,9 +16,8 @@ use highwater_command_support::output::{self, count, note, progress};
 use highwater_command_support::waiting::ReportBackoff;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
-use highwater_core::metadata::{MirrorPhase, is_lower_limit};
+use highwater_core::metadata::MirrorPhase;
 use highwater_core::sorted::SortedSet;
-use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::decision::Decision;
@@ -130,6 +129,9 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
         let (status, catalog, mut findings) = settled_comparison(&client, &clusters, scope).await?;
         escalate_for_standby(&mut findings, &status.copies());
+        for finding in findings.iter_mut().filter(|it| it.is_expired_early()) {
+            finding.verdict = FindingVerdict::Differs;
+        }
         if status.topics.is_empty() && findings.iter().any(MirrorFinding::is_in_other_mirror) {
             let sentence = "No topic was compared, because other mirrors have all selected topics. Verify those mirrors.";
             findings.push(MirrorFinding::new(FindingVerdict::Unknown, sentence));
@@ -368,23 +370,13 @@ impl Verified {
         let remote =
             remote.map_err(|reason| CliError::new(format!("the source cannot be read: {reason}")))?;
 
-        let shortened = shortened_topics(clusters, status, &selection, catalog).await?;
         let mut pairs = Vec::new();
         for (topic_partition, topic, source) in shared {
             match pair(status, topic, source, &topic_partition, [&local, &remote]) {
                 Ok(pair) => {
                     let start = remote.get(&topic_partition).map_or(pair.from, |log| log.start);
                     if start < pair.from {
-                        let is_shortened = shortened.contains(&topic.name);
-                        let checked = if is_shortened {
-                            Ok(())
-                        } else {
-                            check_start(clusters, status, source, &pair).await
-                        };
-                        match checked {
-                            Ok(()) => self.note_later_start(&pair, start),
-                            Err(reason) => self.note(&topic.name, &partition_label(&topic_partition), reason),
-                        }
+                        self.note_later_start(&pair, start);
                     }
                     pairs.push(pair);
                 }
@@ -521,61 +513,6 @@ fn deleted_here(pair: &PartitionPair, first: Offset) -> String {
     let location = partition_label(&pair.topic_partition);
     let last = pair.from.0 - 1;
     format!("{location}: the offsets {first} to {last} were deleted here, and the source still has them")
-}
-
-/// Returns the copies whose retention setting is excluded from mirroring and shorter than the source's. The controller
-/// reports such a setting unless it is a topic-level override.
-async fn shortened_topics(
-    clusters: &Clusters,
-    status: &MirrorStatus,
-    selection: &MirrorSelection,
-    remote: &SourceCatalog,
-) -> Result<SortedSet<String>, CliError> {
-    let excluded = status.details.options.excluded_settings.iter();
-    let limits = Vec::from_iter(excluded.filter(|name| name.starts_with("retention.")));
-    if limits.is_empty() {
-        return Ok(SortedSet::new());
-    }
-    let mut selection = selection.clone();
-    selection.copy_acls_and_quotas = false;
-    let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
-    let local = clusters.local.catalog(&selection, &copies).await;
-    let local = local.map_err(unreadable_target)?;
-    let is_shorter = |copy: &SourceTopic, limit: &str| {
-        let at_source = remote.topic(&copy.name).and_then(|topic| topic.setting(limit));
-        copy.setting(limit)
-            .zip(at_source)
-            .is_some_and(|(target_limit, source_limit)| is_lower_limit(target_limit, source_limit))
-    };
-    let shortened = local.topics.iter().filter(|copy| limits.iter().any(|limit| is_shorter(copy, limit)));
-    Ok(shortened.map(|copy| copy.name.clone()).collect())
-}
-
-/// A copy with its own retention may start later than the source, but only by records that are due for deletion there.
-async fn check_start(
-    clusters: &Clusters,
-    status: &MirrorStatus,
-    source: &SourceTopic,
-    pair: &PartitionPair,
-) -> Result<(), Mismatch> {
-    let limit =
-        |name| source.setting(name).and_then(|value| value.parse::<i64>().ok()).filter(|limit| *limit >= 0);
-    if pair.is_writable_locally || pair.is_compacted || limit("retention.bytes").is_some() {
-        return Ok(());
-    }
-    let kept_since =
-        limit("retention.ms").map_or(0, |retention_ms| status.now.0.saturating_sub(retention_ms).max(0));
-    let first_kept =
-        reading::first_since(&clusters.remote, &pair.topic_partition, Timestamp(kept_since)).await;
-    match first_kept.map_err(|reason| Mismatch::NotCompared(reason.to_string()))? {
-        Some(first) if first < pair.from => Err(Mismatch::Differs(format!(
-            "the offsets {first} to {} were deleted here, and the source keeps them. To copy them again, end any exclusion \
-             of its retention, and run `highwater topic delete`. To do without them, give --exclude-settings retention.ms, \
-             and set a shorter one for the topic",
-            pair.from.0 - 1
-        ))),
-        _ => Ok(()),
-    }
 }
 
 fn human(verified: &Verified) -> String {
