@@ -2,6 +2,7 @@
 //! active controller refreshes the catalog periodically and passes it to `plan::follow`.
 
 use crate::finding::MirrorFinding;
+use crate::source_damage::SourceDamage;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::QuotaEntity;
@@ -62,6 +63,9 @@ pub struct SourceCatalog {
     /// serialized, like `has_promoted_topic`.
     #[serde(skip)]
     pub may_source_be_closed: bool,
+    /// What the source has lost. Checked only before the target is changed, and not serialized.
+    #[serde(skip)]
+    pub damage: SourceDamage,
 }
 
 /// The description of one topic in the source cluster.

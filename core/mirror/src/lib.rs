@@ -60,4 +60,5 @@ pub mod selection;
 pub mod settings;
 pub mod share_usage;
 pub mod source_compaction;
+pub mod source_damage;
 pub mod status;

@@ -1,6 +1,7 @@
 //! Decides which cluster controls an ACL or a schema subject, from the topics that it concerns.
 
 use crate::catalog::SourceCatalog;
+use crate::source_damage::SourceDamage;
 use highwater_core::metadata::{CopiedRule, MetadataImage, Topic};
 use highwater_core::replica::is_promoted;
 use highwater_core::security::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
@@ -107,6 +108,7 @@ pub struct TargetTopics {
     forgotten_promotions: SortedSet<String>,
     traces: FailoverTraces,
     other_sources: OtherSources,
+    damage: SourceDamage,
 }
 
 impl TargetTopics {
@@ -150,6 +152,7 @@ impl TargetTopics {
             forgotten_promotions,
             traces: FailoverTraces::default(),
             other_sources: OtherSources::new(image, cluster_id),
+            damage: SourceDamage::default(),
         }
     }
 
@@ -180,6 +183,11 @@ impl TargetTopics {
             && (self.names(TopicOrigin::Planned).next().is_some()
                 || mirrors.siblings(mirror).chain([mirror]).any(is_copying));
         self
+    }
+
+    /// Returns the classification for a source with this `damage`. The affected subjects then only get new versions.
+    pub fn with_damage(self, damage: SourceDamage) -> Self {
+        Self { damage, ..self }
     }
 
     /// Whether applications may be using a topic that was promoted or has failed over.
@@ -246,8 +254,11 @@ impl TargetTopics {
     }
 
     /// Whether the registry's own settings, and the subjects that name no topic, follow the source.
-    pub const fn is_registry_following(&self) -> bool {
-        !self.has_migrated && !self.has_unattributed_promotion() && !self.serves_other_source()
+    pub fn is_registry_following(&self) -> bool {
+        !self.has_migrated
+            && !self.has_unattributed_promotion()
+            && !self.serves_other_source()
+            && !self.damage.affects_entire_source()
     }
 
     /// Whether the applications of another source may depend on subjects, quotas and settings that belong to no topic.
@@ -271,10 +282,10 @@ impl TargetTopics {
         self.other_sources.revoked_grants.iter()
     }
 
-    /// Says why topics that did not come from this source may depend on `acl`.
+    /// Says why topics that the source does not have may depend on `acl`.
     pub(crate) fn unrelated_use(&self, image: &MetadataImage, acl: &Acl) -> Option<&'static str> {
-        self.names(TopicOrigin::Unrelated).next()?;
-        if self.is_recorded_by_other_source(acl) {
+        let has_topic = |origin| self.names(origin).next().is_some();
+        if has_topic(TopicOrigin::Unrelated) && self.is_recorded_by_other_source(acl) {
             return Some("another source has had it too");
         }
         let operation = match acl.resource_type {
@@ -285,12 +296,17 @@ impl TargetTopics {
         let is_grant = |it: &Acl| {
             it.permission == Permission::Allow && [operation, Operation::All].contains(&it.operation)
         };
-        let mut grants =
-            image.security().acls.iter().filter(|it| it.principal == acl.principal && is_grant(it));
-        let is_used = is_grant(acl)
-            && !self.is_declared_standby()
-            && grants
-                .any(|it| self.is_covered(it, TopicOrigin::Unrelated) && self.owner(it) == AclOwner::Target);
+        let may_use = |origin| {
+            let mut grants =
+                image.security().acls.iter().filter(|it| it.principal == acl.principal && is_grant(it));
+            has_topic(origin)
+                && is_grant(acl)
+                && grants.any(|it| self.is_covered(it, origin) && self.owner(it) == AclOwner::Target)
+        };
+        if may_use(TopicOrigin::Retired) {
+            return Some("its user has a grant on a failed-over topic that the source has deleted");
+        }
+        let is_used = !self.is_declared_standby() && may_use(TopicOrigin::Unrelated);
         is_used.then_some("its user has a grant on a topic that did not come from this source")
     }
 
@@ -332,10 +348,10 @@ impl TargetTopics {
     /// Whether a version that the target lacks may have been permanently deleted after a promotion from this source.
     /// `subject` has no context prefix.
     pub fn may_have_purged(&self, subject: &str) -> bool {
-        if self.origin_of_subject(subject).is_some() {
-            return !self.is_subject_following(subject);
+        match self.origin_of_subject(subject) {
+            Some(origin) => !matches!(origin, TopicOrigin::Planned | TopicOrigin::Copied),
+            None => self.has_topic_in_use(),
         }
-        self.has_topic_in_use()
     }
 
     fn origin_of_subject(&self, subject: &str) -> Option<TopicOrigin> {
@@ -354,7 +370,10 @@ impl TargetTopics {
     /// a copy only if its name is `TOPIC-key` or `TOPIC-value`, because `orders-common` may be shared with other topics.
     pub fn is_subject_following(&self, subject: &str) -> bool {
         match self.origin_of_subject(subject) {
-            Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
+            // A copy that outlives its original still needs its subjects after a failover.
+            Some(TopicOrigin::Planned | TopicOrigin::Copied) => {
+                !self.damage.affects_subjects_of(self.topic_of_subject(subject))
+            }
             Some(TopicOrigin::Promoted | TopicOrigin::Retired | TopicOrigin::Unrelated) => false,
             None => self.is_registry_following() && !self.may_have_own_applications(),
         }

@@ -133,3 +133,15 @@ pub fn hidden_subjects_finding() -> MirrorFinding {
                 permission on the topic '*'.";
     MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
 }
+
+/// Returns the decision about `subjects` with versions that only the target has, while the source has lost data. Unlike
+/// the findings for a healthy source, it does not advise their deletion.
+pub fn possibly_lost_subjects_finding(subjects: &[String]) -> Option<MirrorFinding> {
+    (!subjects.is_empty()).then(|| {
+        let text = format!(
+            "These subjects have versions that only this cluster has, and the source may have lost them: {}. They stay.",
+            format_name_list(subjects)
+        );
+        MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
+    })
+}

@@ -36,6 +36,7 @@ mod readers;
 mod rollback;
 pub mod schemas;
 pub mod source;
+mod source_damage;
 mod status;
 mod syncing;
 mod trimmed_topics;

@@ -12,19 +12,20 @@ use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{MetadataImage, Mirror};
 use highwater_core::sync::Mutex;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
-use highwater_mirror::message::decode_client_settings;
+use highwater_mirror::message::{MirrorRejection, decode_client_settings};
 pub use highwater_mirror::ownership::TargetTopics;
-use highwater_mirror::plan::{format_name_list, mirrored_topics};
+use highwater_mirror::plan::{self, format_name_list, mirrored_topics};
 pub use highwater_mirror::promotion::NewerVersions;
 pub use highwater_mirror::registry_settings::GlobalSettingDifference;
 use highwater_mirror::registry_settings::registry_mode_finding;
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
     deferred_conflict_finding, deleted_subjects_finding, hidden_subjects_finding,
-    target_only_subjects_finding, unresolved_ids_finding,
+    possibly_lost_subjects_finding, target_only_subjects_finding, unresolved_ids_finding,
 };
 pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
 use highwater_mirror::selection::is_topic_left_out;
+use highwater_mirror::source_damage::SourceDamage;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +84,18 @@ pub struct SchemaReport {
     pub restrictive_mode: Option<String>,
     /// The other global settings that differ from the source's.
     pub global_settings: Vec<GlobalSettingDifference>,
+}
+
+impl SchemaReport {
+    /// Removes and returns the subjects whose versions the source may lack only because of its `damage`.
+    fn take_possibly_lost_subjects(&mut self, damage: &SourceDamage) -> Vec<String> {
+        let newer = self.newer_versions.extract_if(.., |it| damage.affects_subjects_of(it.topic.as_deref()));
+        let mut subjects = Vec::from_iter(newer.map(|it| it.subject));
+        if damage.affects_subjects_of(None) {
+            subjects.append(&mut self.target_only_subjects);
+        }
+        subjects
+    }
 }
 
 /// A subject or setting that cannot be copied.
@@ -344,7 +357,7 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
 }
 
 async fn run_round(
-    mirrors: &MirrorService,
+    mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
     url: &str,
     copier: &mut Option<Box<dyn SchemaCopier>>,
@@ -370,21 +383,46 @@ async fn run_round(
     if !has_updates && !run.schemas.state.lock().is_due(Instant::now(), interval) {
         return Ok(());
     }
+    let damage = mirrors.source_damage(run).await.map_err(|error| error.to_string())?;
+    let registry_id = copier.cluster_id().await;
+    confirm_registry(mirrors, run, registry_id.as_deref()).await.map_err(|error| error.message)?;
     let image = mirrors.host.image();
     let cluster_id = &run.mirror.cluster_id;
-    let topics = TargetTopics::new(&image, cluster_id).with_purpose_of(&image, &run.name, cluster_id);
-    let report = copier.copy(topics, CopiedLevels::new(&image, cluster_id)).await?;
+    let topics = TargetTopics::new(&image, cluster_id)
+        .with_purpose_of(&image, &run.name, cluster_id)
+        .with_damage(damage.clone());
+    let mut report = copier.copy(topics, CopiedLevels::new(&image, cluster_id)).await?;
     let record_levels =
         |image: &MetadataImage| CopiedLevels::record(image, cluster_id, &report.copied_levels);
     if !record_levels(&mirrors.host.image()).is_empty() {
         mirrors.commit(|image| Ok((record_levels(image), ()))).await.map_err(|error| error.message)?;
     }
-    publish_report(mirrors, run, report, started_at);
+    let possibly_lost = report.take_possibly_lost_subjects(&damage);
+    publish_report(mirrors, run, report, &possibly_lost, started_at);
+    Ok(())
+}
+
+/// Fails if the mirror's URL now leads to another registry, and otherwise remembers the registry.
+async fn confirm_registry(
+    mirrors: &MirrorService,
+    run: &MirrorRun,
+    registry_id: Option<&str>,
+) -> Result<(), MirrorRejection> {
+    let plan = |image: &MetadataImage| plan::confirm_registry(image, &run.mirror, registry_id);
+    if !plan(&mirrors.host.image())?.is_empty() {
+        mirrors.commit(|image| Ok((plan(image)?, ()))).await?;
+    }
     Ok(())
 }
 
 /// Makes the outcome of the full copy that began at `started_at` available to the mirror's commands.
-fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport, started_at: Instant) {
+fn publish_report(
+    mirrors: &MirrorService,
+    run: &MirrorRun,
+    report: SchemaReport,
+    possibly_lost: &[String],
+    started_at: Instant,
+) {
     let SchemaReport {
         mut conflicts,
         newer_versions,
@@ -418,6 +456,7 @@ fn publish_report(mirrors: &MirrorService, run: &MirrorRun, report: SchemaReport
     state.decisions = newer_versions.iter().map(NewerVersions::finding).collect();
     state.decisions.extend(level_differences.iter().map(LevelDifference::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
+    state.decisions.extend(possibly_lost_subjects_finding(possibly_lost));
     state.decisions.extend(deleted_subjects_finding(&deleted_subjects));
     state.decisions.extend(target_only_subjects_finding(&target_only_subjects, &topics));
     state.decisions.extend(restrictive_mode.as_deref().map(registry_mode_finding));

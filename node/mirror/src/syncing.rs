@@ -21,6 +21,7 @@ use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, merge_findings};
 use highwater_mirror::offsets::GroupOffsetTracker;
 use highwater_mirror::plan;
+use highwater_mirror::source_damage::SourceDamage;
 use highwater_mirror::status::{OngoingFailure, PartitionReports};
 use std::sync::Arc;
 use std::time::Duration;
@@ -427,6 +428,11 @@ pub(crate) async fn apply_catalog(
     if records.is_empty() {
         return Ok(findings);
     }
+    let damage = match mirrors.find_run(name) {
+        Some(run) => mirrors.source_damage(&run).await?,
+        None => SourceDamage::default(),
+    };
+    let catalog = &SourceCatalog { damage, ..catalog.clone() };
     loop {
         let planned = mirrors.commit(|image| {
             let (records, findings) = mirrors.plan_catalog_changes(image, name, catalog);

@@ -16,6 +16,7 @@ use crate::ownership::{TargetTopics, TopicOrigin, was_promoted};
 use crate::saved_settings::SavedSettings;
 use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
+use crate::source_damage::SourceDamage;
 use highwater_core::config::{ConfigMap, REMOTE_STORAGE};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
@@ -52,7 +53,7 @@ pub fn follow(
     context: PlanContext<'_>,
     name: &str,
     catalog: &SourceCatalog,
-    (mut ids, now): (&[TopicId], Timestamp),
+    creation: (&[TopicId], Timestamp),
 ) -> (Vec<Record>, Vec<MirrorFinding>) {
     let Some(mirror) = image.mirrors().get(name).filter(|it| it.cluster_id == catalog.cluster_id) else {
         return (
@@ -60,6 +61,23 @@ pub fn follow(
             vec![MirrorFinding::new(FindingVerdict::Unknown, "The mirror has changed meanwhile.")],
         );
     };
+    let (records, findings) = plan_batch(image, context, (name, mirror, None), catalog, creation);
+    if !records.iter().any(|record| catalog.damage.may_have_caused(record)) {
+        return (records, findings);
+    }
+    // Withhold the entire batch, because a new topic must not appear without the ACLs that protect it.
+    let paused = Mirror { is_paused: true, ..Mirror::clone(mirror) };
+    plan_batch(image, context, (name, &paused, Some(&catalog.damage)), catalog, creation)
+}
+
+/// Plans the batch for [`follow`]. `damage` is the reason why `mirror` counts as paused, unless an operator has paused it.
+fn plan_batch(
+    image: &MetadataImage,
+    context: PlanContext<'_>,
+    (name, mirror, damage): (&str, &Mirror, Option<&SourceDamage>),
+    catalog: &SourceCatalog,
+    (mut ids, now): (&[TopicId], Timestamp),
+) -> (Vec<Record>, Vec<MirrorFinding>) {
     let inherited_rules = history::inherited_rules(image, name, mirror, catalog);
     let topics = TargetTopics::with_catalog(image, name, catalog);
     let mut draft = SyncDraft {
@@ -67,6 +85,7 @@ pub fn follow(
         context,
         name,
         mirror,
+        damage,
         options: image.mirrors().options(name),
         copied_rules: image.mirrors().rules_of(name).chain(&inherited_rules).cloned().collect(),
         inherited_rules,
@@ -130,6 +149,8 @@ pub(super) struct SyncDraft<'a> {
     pub(super) context: PlanContext<'a>,
     pub(super) name: &'a str,
     pub(super) mirror: &'a Mirror,
+    /// The damage at the source because of which this batch treats the mirror as paused.
+    damage: Option<&'a SourceDamage>,
     pub(super) options: Arc<MirrorOptions>,
     /// This mirror's entries in the metadata before the current batch: the ACLs, quotas and group settings that
     /// it has copied, and markers such as the groups that consume in the target.
@@ -177,7 +198,12 @@ impl SyncDraft<'_> {
     /// Formats the message for the operator about a `difference` from the source that is not copied because the
     /// mirror or topic is paused. The message names the command that resumes copying.
     pub(super) fn paused_text(&self, difference: &str) -> String {
-        format!("{difference}{COPY_PAUSED} `highwater mirror resume {}` goes on.", self.name)
+        match self.damage {
+            Some(damage) => {
+                format!("{difference}, and that is not copied. {}", damage.explanation(self.name))
+            }
+            None => format!("{difference}{COPY_PAUSED} `highwater mirror resume {}` goes on.", self.name),
+        }
     }
 
     fn add_topic_finding(&mut self, verdict: FindingVerdict, topic: &str, text: impl Into<String>) {

@@ -43,7 +43,7 @@ pub use history::{HISTORY_SAVED_PREFIX, forget, history_notes, record_schema_con
 pub use open_topics::OpenCopies;
 pub use pausing::{TruncationContext, is_tiered, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
-pub use registry::{forget_registry, record_registry};
+pub use registry::{confirm_registry, forget_registry, record_registry};
 
 use crate::message::{MirrorRejection, MirrorScope};
 use highwater_core::ids::{LeaderEpoch, PartitionEpoch, TopicId};

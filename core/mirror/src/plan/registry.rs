@@ -35,7 +35,11 @@ pub fn record_registry(
         return Ok((Vec::new(), Vec::new()));
     };
     let is_new_url = image.mirrors().get(name).is_none_or(|it| it.schemas_url != requested.schemas_url);
-    if is_new_url && !known.is_empty() {
+    if !is_new_url {
+        // The running mirror checks its own URL, and its other options must remain changeable.
+        return Ok((Vec::new(), Vec::new()));
+    }
+    if !known.is_empty() {
         return Err(MirrorRejection::invalid(format!(
             "Nothing is changed, because {url} is the schema registry of the cluster {registry_id}, and this source's \
              schemas have so far come from the registry of the cluster {}. Copying another registry takes its schema \
@@ -46,10 +50,30 @@ pub fn record_registry(
     }
     let records = image.supports_redundancy().then(|| registry_record(source_id, registry_id, true));
     // Several clusters may share one registry, so this is no error.
-    let note = (is_new_url && registry_id != source_id).then(|| {
+    let note = (registry_id != source_id).then(|| {
         format!("{url} is the schema registry of the cluster {registry_id}, and the source is the cluster {source_id}.")
     });
     Ok((Vec::from_iter(records), Vec::from_iter(note)))
+}
+
+/// Plans to remember the registry that a running `mirror` is about to copy. Rejects one that has replaced the registry
+/// that the source's schemas have so far come from.
+pub fn confirm_registry(
+    image: &MetadataImage,
+    mirror: &Mirror,
+    registry_id: Option<&str>,
+) -> Result<Vec<Record>, MirrorRejection> {
+    let source_id = &mirror.cluster_id;
+    let known = known_registries(image, source_id);
+    let Some(registry_id) = registry_id.filter(|id| !known.contains(id)) else { return Ok(Vec::new()) };
+    if !known.is_empty() {
+        return Err(MirrorRejection::invalid(format!(
+            "the URL now leads to the registry of the cluster {registry_id} instead of {}. If that is intended, run \
+             `highwater mirror forget {source_id} --registry --execute`",
+            format_name_list(&known)
+        )));
+    }
+    Ok(Vec::from_iter(image.supports_redundancy().then(|| registry_record(source_id, registry_id, true))))
 }
 
 /// Plans `mirror forget --registry`, after which a mirror of the source may copy any registry.

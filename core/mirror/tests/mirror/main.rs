@@ -8,5 +8,6 @@ mod following;
 mod groups;
 mod history;
 mod moving;
+mod registries;
 mod source;
 mod stages;

@@ -98,7 +98,12 @@ impl Copier {
         topics: TargetTopics,
         levels: &CopiedLevels,
     ) -> Result<SchemaReport, RegistryError> {
-        self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
+        let contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
+        if has_started_over(&self.contents, &contents) {
+            // Without this memory, the missing subjects stay in the target and are reported, as for a new mirror.
+            self.import.desired = Contents::default();
+        }
+        self.contents = contents;
         // The source may be making a gap for a mirror of its own.
         self.contents.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
         self.import.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
@@ -396,6 +401,14 @@ impl Copier {
         }
         names
     }
+}
+
+/// Whether a registry has lost all of its several live subjects between two reads. Deleted subjects normally remain as
+/// soft-deleted ones, so this suggests that it has lost its storage.
+fn has_started_over(before: &Contents, now: &Contents) -> bool {
+    let live = before.subjects.iter().filter(|(_, subject)| subject.versions.iter().any(|it| !it.deleted));
+    let live = Vec::from_iter(live.map(|(name, _)| name));
+    live.len() > 1 && !now.has_hidden_subjects() && live.iter().all(|name| !now.subjects.contains_key(*name))
 }
 
 /// Returns the topic to which a subject belongs if that topic exists.

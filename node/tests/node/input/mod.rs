@@ -5,6 +5,7 @@ pub(crate) mod harness;
 mod administration;
 mod codecs;
 mod consuming;
+mod damaged_registries;
 mod deleting;
 mod dry_runs;
 mod dumps;

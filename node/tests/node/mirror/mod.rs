@@ -3,6 +3,7 @@
 mod access;
 mod access_leftovers;
 mod clones;
+mod damaged_sources;
 mod decisions;
 mod deletion;
 mod dry_runs;

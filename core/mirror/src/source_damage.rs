@@ -1,0 +1,115 @@
+//! Recognizes a source that has lost its data, for example because it restarted with an empty or an old disk.
+//!
+//! Such a source has the same cluster id, so its missing ACLs, quotas and subjects look like an operator's deletions.
+//! Following them would destroy the standby when it is needed. Only the copied logs show the difference.
+
+use crate::finding::DAMAGE_SUSPECTED;
+use crate::plan::{format_name_list, mirrored_topics};
+use crate::promotion::SourceEnds;
+use crate::status::{MirrorStop, PartitionReports};
+use highwater_core::ids::{TopicId, TopicPartition};
+use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, Topic};
+use highwater_core::security::SecurityRecord;
+use highwater_core::sorted::{SortedMap, SortedSet};
+
+/// The end offsets of the source's topics by name, with `None` for a topic that does not exist there. A topic that could
+/// not be read has no entry.
+pub type OriginalTopics = SortedMap<String, Option<SourceEnds>>;
+
+/// What the source has lost of the topics that are being copied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceDamage {
+    /// The copies whose originals the source has deleted or recreated.
+    lost_topics: SortedSet<String>,
+    /// Whether `lost_topics` includes every copy of the mirror.
+    has_lost_all_topics: bool,
+    /// The copies whose originals lack the last copied records, or have other records at their offsets.
+    rewound_topics: SortedSet<String>,
+}
+
+impl SourceDamage {
+    /// Compares the copies of `mirror` with their `originals`, which must be newer than `reports`.
+    pub fn find(
+        image: &MetadataImage,
+        mirror: &str,
+        reports: &PartitionReports,
+        originals: &OriginalTopics,
+    ) -> Self {
+        let mut damage = Self { rewound_topics: diverged_topics(image, mirror), ..Self::default() };
+        let mut copies = mirrored_topics(image, mirror);
+        copies.retain(|(_, copy)| !copy.phase.is_writable());
+        for (topic, copy) in &copies {
+            let Some(original) = originals.get(&*topic.name) else { continue };
+            let is_same_topic = |it: &&SourceEnds| it.id == copy.source_id || copy.source_id == TopicId::ZERO;
+            match original.as_ref().filter(is_same_topic) {
+                None => damage.lost_topics.extend([topic.name.to_string()]),
+                Some(ends) if ends_before_copy(ends, topic, reports) => {
+                    damage.rewound_topics.extend([topic.name.to_string()]);
+                }
+                Some(_) => {}
+            }
+        }
+        damage.has_lost_all_topics = !copies.is_empty() && damage.lost_topics.len() == copies.len();
+        damage
+    }
+
+    /// Whether the damage casts doubt on the entire source. The deletion of some topics does not.
+    pub(crate) fn affects_entire_source(&self) -> bool {
+        self.has_lost_all_topics || !self.rewound_topics.is_empty()
+    }
+
+    /// Whether the source may have lost the schema subjects of `topic`. `None` stands for the subjects of no topic.
+    pub fn affects_subjects_of(&self, topic: Option<&str>) -> bool {
+        self.affects_entire_source() || topic.is_some_and(|topic| self.lost_topics.contains(topic))
+    }
+
+    /// Whether `record` may pass the damage on to the target. An empty source can only take ACLs and quotas away,
+    /// whereas an old disk also brings revoked grants back.
+    pub(crate) fn may_have_caused(&self, record: &Record) -> bool {
+        let is_removal = match record {
+            Record::Security(SecurityRecord::Acl(_, is_present))
+            | Record::Mirror(MirrorRecord::Rule(
+                _,
+                CopiedRule::Value(..) | CopiedRule::Quota(..),
+                is_present,
+            )) => !is_present,
+            _ => return false,
+        };
+        !self.rewound_topics.is_empty() || (self.has_lost_all_topics && is_removal)
+    }
+
+    /// Returns the sentences that explain why a mirror does not follow the source, and how to end that.
+    pub(crate) fn explanation(&self, mirror: &str) -> String {
+        let (evidence, topics) = if self.rewound_topics.is_empty() {
+            ("has none of the copied topics", &self.lost_topics)
+        } else {
+            ("has lost copied records", &self.rewound_topics)
+        };
+        format!(
+            "The source {evidence} ({}), {DAMAGE_SUSPECTED} `highwater mirror failover {mirror}` \
+             keeps this cluster as it is. If the source is right, truncate or delete those copies, and ACLs, quotas, \
+             settings and new topics follow again.",
+            format_name_list(&Vec::from_iter(topics))
+        )
+    }
+}
+
+/// Returns the copies that have diverged in any mirror of the same source.
+fn diverged_topics(image: &MetadataImage, mirror: &str) -> SortedSet<String> {
+    let mirrors = image.mirrors();
+    let has_diverged =
+        |id| mirrors.stopped_partitions(id).iter().any(|(_, stop)| matches!(stop, MirrorStop::Diverged(_)));
+    let topics = mirrors.siblings(mirror).chain([mirror]).flat_map(|name| mirrored_topics(image, name));
+    topics
+        .filter(|(topic, copy)| !copy.phase.is_writable() && has_diverged(topic.id))
+        .map(|(topic, _)| topic.name.to_string())
+        .collect()
+}
+
+/// Whether a partition of the original ends before its copy. The leader of the copy may not have noticed that yet.
+fn ends_before_copy(original: &SourceEnds, copy: &Topic, reports: &PartitionReports) -> bool {
+    copy.partitions.iter().zip(&original.partitions).any(|((&partition, _), end)| {
+        let report = reports.get(&TopicPartition { topic_id: copy.id, partition });
+        report.is_some_and(|report| end.high_watermark < report.end)
+    })
+}

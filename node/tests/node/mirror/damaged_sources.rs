@@ -1,0 +1,86 @@
+//! A source that has lost data must not destroy the ACLs of its standby.
+
+use super::harness::{Operator, start_with_acls, with_pair, with_test_settings};
+use crate::broker::harness::{Broker, Serve};
+use crate::ports::stable_address;
+use std::path::Path;
+use std::process::Command;
+
+fn serve(dir: &Path, address: &str) -> Broker {
+    let serve = with_test_settings(Serve::at(dir)).set("authorizer.class.name=StandardAuthorizer");
+    serve.set("super.users=User:ANONYMOUS").listen(address).start()
+}
+
+const ALLOW_OPERATOR: &str = "acl allow --user ANONYMOUS --operation all --topic * --group * --cluster";
+
+fn create_standby(old: &Operator, new: &Operator) {
+    old.run_ok(ALLOW_OPERATOR);
+    new.run_ok(&format!("mirror create old --from {} --standby --interval 100ms --wait", old.address));
+}
+
+#[test]
+fn an_old_disk_brings_no_revoked_grant_back_until_the_copy_is_truncated() {
+    let dir = tempfile::tempdir().unwrap();
+    let [current, earlier] = ["current", "earlier"].map(|name| dir.path().join(name));
+    let address = stable_address();
+    let (source, target) = (serve(&current, &address), start_with_acls());
+    let (old, new) = (Operator::at(&address), Operator::at(target.address()));
+    old.run_ok("topic create orders --partitions 1");
+    old.run_ok(ALLOW_OPERATOR);
+    old.run_ok("acl allow --user eve --operation alter --cluster");
+    old.produce("orders", 0..5);
+    source.stop_cleanly();
+    assert!(Command::new("cp").arg("-R").args([&current, &earlier]).status().unwrap().success());
+    let source = serve(&current, &address);
+    old.run_ok("acl remove --user eve");
+    old.produce("orders", 5..10);
+    create_standby(&old, &new);
+
+    source.kill();
+    let _source = serve(&earlier, &address);
+    new.until("mirror status", "The source has lost copied records (orders)");
+    assert!(!new.run_ok("acl list").contains("eve"));
+    new.until("mirror status", "from offset 5 on");
+    new.run_ok("mirror resume old --truncate --execute");
+    new.until("acl list", "eve");
+}
+
+#[test]
+fn a_source_without_any_copied_topic_removes_no_acl() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ann --operation read --topic *");
+        old.run_ok("acl allow --user bob --operation read --topic *");
+        create_standby(old, new);
+        old.run_ok("topic delete orders");
+        old.run_ok("acl remove --user bob");
+        new.assert_output("mirror verify old", 1, "the source no longer has it");
+        assert!(!new.run_ok("acl list").contains("bob"), "one deleted topic must not hold back a revocation");
+
+        old.run_ok("topic delete refunds");
+        old.run_ok("acl remove --user ann");
+        new.assert_output(
+            "mirror verify old",
+            1,
+            "The source has none of the copied topics (orders, refunds)",
+        );
+        new.run_ok("mirror failover old");
+        new.run("mirror verify old", "");
+        assert!(new.run_ok("acl list").contains("ann"));
+    });
+}
+
+#[test]
+fn the_clients_of_a_rescued_topic_keep_their_groups() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ann --operation read --topic orders --group billing");
+        create_standby(old, new);
+        old.run_ok("topic delete orders");
+        new.assert_output("mirror verify old", 1, "the source no longer has it");
+        new.run_ok("mirror failover old orders");
+        old.run_ok("acl remove --user ann");
+        new.assert_output("mirror verify old", 1, "a failed-over topic that the source has deleted");
+        assert!(new.run_ok("acl list").contains("billing"));
+    });
+}
