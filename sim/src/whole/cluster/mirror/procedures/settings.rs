@@ -238,6 +238,12 @@ impl SettingsCheck<'_> {
         self.session
             .findings
             .expect(Differs, "cleanup.policy is delete instead of compact, because a change could");
+        // The old policy must not expire the records that the source now keeps.
+        self.expect(RETENTION, Some("-1"));
+        self.expect("retention.bytes", Some("-1"));
+        self.session
+            .findings
+            .expect(Excluded, format!("{RETENTION} is -1 instead of {YEAR}, by --keep-longer."));
         self.verify().await?;
         self.session.mirror.has_local_retention = false;
         self.session.expect_refusal(self.session.define_command(), "Repeat --keep-longer").await?;
