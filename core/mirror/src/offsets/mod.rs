@@ -17,6 +17,7 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, PARTITION_PAUSED};
 use crate::message::GroupOffsets;
 use crate::promotion::is_earlier_stage;
@@ -390,7 +391,9 @@ impl<'a> TargetOffsets<'a> {
         let is_paused = pair.mirror_topic.is_some_and(|it| it.is_paused)
             || self.image.mirrors().get(self.mirror).is_none_or(|it| it.is_paused);
         let mut desired = pair.replacement_offsets();
-        desired.retain(|(_, offset, _)| *offset != REMOVED_OFFSET || !skip_removals);
+        let kept = if skip_removals { None } else { self.kept_offset_finding(pair, &desired) };
+        desired.retain(|(_, offset, _)| *offset != REMOVED_OFFSET || !(skip_removals || kept.is_some()));
+        comparison.findings.extend(kept);
         let can_follow = |(partition, ..): &(TopicPartition, Offset, String)| {
             !is_paused && self.common_end(*partition).is_some()
         };
@@ -414,6 +417,24 @@ impl<'a> TargetOffsets<'a> {
         }
         desired.retain(can_follow);
         if desired.iter().any(|it| differs(&it)) { desired } else { Vec::new() }
+    }
+
+    /// Asks for a decision instead of removing offsets as in `commits`, if the group has moved in another topic. What such
+    /// a group has left at the source expires or is cleaned up, although the group may still need it in this topic.
+    fn kept_offset_finding(
+        &self,
+        pair: &GroupTopicOffsets<'_>,
+        commits: &[(TopicPartition, Offset, String)],
+    ) -> Option<MirrorFinding> {
+        let (removed, ..) = commits.iter().find(|(_, offset, _)| *offset == REMOVED_OFFSET)?;
+        let has_moved = self.groups.get(&pair.group.id)?.topics.values().any(|topic| topic.is_active_locally);
+        has_moved.then(|| {
+            let advice = format!(
+                " It stays, because the group has moved here in another topic. If the group should start over, {} removes it.",
+                pair.discard_command()
+            );
+            pair.finding(FindingVerdict::Note, removed.partition, &advice).needing(Decision::Offsets)
+        })
     }
 
     /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which a

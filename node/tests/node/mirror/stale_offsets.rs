@@ -1,6 +1,6 @@
 //! Groups whose offsets a later selection omits, the source has lost, or that have moved in only some topics.
 
-use super::harness::{Operator, start_broker, with_pair};
+use super::harness::{Operator, numbers, start_broker, with_pair};
 use super::leftovers::start_stage;
 use super::waves::{commit, committed, create_orders};
 
@@ -334,5 +334,23 @@ fn the_subscription_of_an_excluded_group_does_not_block_a_stage() {
         commit(new, 2);
         new.subscribe("billing", &["refunds"]);
         start_stage(old, new, "refunds --exclude-groups billing");
+    });
+}
+
+#[test]
+fn a_moved_group_keeps_its_offsets_in_a_later_stage_when_the_source_drops_them() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders refunds --partitions 1");
+        for topic in ["orders", "refunds"] {
+            old.produce(topic, 0..10);
+            old.run_ok(&format!("group reset-offsets billing --topic {topic} --to-offset 4 --execute"));
+        }
+        new.mirror(old);
+        new.run_ok("consume orders --group billing");
+        new.run_ok("mirror promote old orders");
+        old.run_ok("group delete billing");
+        new.assert_output("mirror promote old refunds", 1, "the group has moved here in another topic");
+        new.run_ok("mirror promote old refunds --accept offsets");
+        assert_eq!(new.run_ok("consume refunds --group billing"), numbers(4..10));
     });
 }
