@@ -397,6 +397,9 @@ impl MirrorService {
         if status.details.findings.is_none() {
             status.notes = plan::withheld_block_notes(&self.host.image(), &run.mirror.cluster_id);
         }
+        if status.details.findings.is_none() || status.sync_failure.is_some() {
+            status.notes.extend(plan::local_acl_notes(&self.host.image(), &run.name));
+        }
         status.notes.extend(self.missing_topics_note(scope));
         Ok(MirrorControlReply::FailedOver(Box::new(status)))
     }

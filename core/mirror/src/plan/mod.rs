@@ -21,6 +21,7 @@ mod open_topics;
 mod pausing;
 mod progress;
 mod registry;
+mod uncompared_acls;
 mod values;
 
 pub(crate) use acl_stages::compile_exclusion;
@@ -44,6 +45,7 @@ pub use open_topics::OpenCopies;
 pub use pausing::{TruncationContext, is_tiered, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 pub use registry::{confirm_registry, forget_registry, record_registry};
+pub use uncompared_acls::local_acl_notes;
 
 use crate::message::{MirrorRejection, MirrorScope};
 use highwater_core::ids::{LeaderEpoch, PartitionEpoch, TopicId};

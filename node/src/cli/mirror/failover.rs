@@ -100,7 +100,8 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let mut found = FindingsReport::of(&Vec::from_iter(findings));
     // The reply adds the missing topics and, without a comparison, the ACL changes that an earlier controller withheld.
     let is_unreported = |note: &&String| {
-        before.details.findings.is_none() || (scope.topics.is_empty() && !before.notes.contains(note))
+        let may_be_new = scope.topics.is_empty() || before.sync_failure.is_some();
+        before.details.findings.is_none() || (may_be_new && !before.notes.contains(note))
     };
     found.notes.extend(status.notes.iter().filter(is_unreported).cloned());
     found.notes.extend(before.mirror.is_paused.then(|| STALE_WHILE_PAUSED.to_owned()));

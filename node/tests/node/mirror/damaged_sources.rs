@@ -84,3 +84,18 @@ fn the_clients_of_a_rescued_topic_keep_their_groups() {
         assert!(new.run_ok("acl list").contains("billing"));
     });
 }
+
+#[test]
+fn a_failover_without_a_comparison_lists_the_acls_of_a_rehearsal() {
+    let (source, target) = (start_with_acls(), start_with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders");
+    old.run_ok("acl deny --user eve --operation read --topic orders");
+    create_standby(&old, &new);
+    source.kill();
+    new.until("mirror status", "cannot be read");
+    new.run_ok("acl allow --user tester --operation read --topic orders");
+    new.run_ok("acl remove --user eve --permission deny");
+    let output = new.assert_output("mirror failover old", 0, "may have left them: allow read on topic");
+    assert!(output.contains("perhaps in a rehearsal: deny read"), "{output}");
+}
