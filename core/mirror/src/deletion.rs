@@ -2,7 +2,6 @@
 
 use crate::confirmation::ContentMismatch;
 use crate::error::SourceError;
-use crate::finding::MirrorFinding;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
@@ -227,22 +226,20 @@ impl DeletionImpact {
         TargetOnlyOffsets { copied, produced: (!produced.is_empty()).then_some(produced) }
     }
 
-    /// Returns those writable `topics` of `status` that one of `mirrors` would replace with a read-only copy. Their
-    /// deletion may be meant as a rollback, or to remove or recreate the topic. On a standby, only the first is usual.
-    pub fn recopied_topics(
+    /// Returns the writable topics of `status` that one of `mirrors` would replace with a read-only copy.
+    pub fn recopied_topics<'a>(
         &self,
         status: &MirrorStatus,
-        mirrors: &[MirrorStatus],
-        topics: &SortedSet<String>,
+        mirrors: impl IntoIterator<Item = &'a MirrorStatus>,
     ) -> SortedSet<String> {
+        let writable = status.topics.iter().filter(|it| it.phase.is_writable());
+        let mut topics = SortedSet::from_iter(writable.map(|it| it.name.clone()));
+        topics.retain(|name| !self.absent_at_source.contains(name));
         let mut recopied = SortedSet::new();
-        for mirror in mirrors.iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id) {
-            if mirror.findings().iter().any(MirrorFinding::is_standby_note) {
-                continue;
-            }
+        for mirror in mirrors.into_iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id) {
             let mut selected = topics.clone();
             mirror.retain_selected(&mut selected);
-            recopied.extend(selected.into_iter().filter(|name| !self.absent_at_source.contains(name)));
+            recopied.extend(selected);
         }
         recopied
     }

@@ -30,6 +30,8 @@ pub const STILL_IN_EFFECT_PREFIX: &str = "The offsets from a deleted copy stay i
 /// The maximum number of partitions for which a message spells out the reset.
 const RESET_COMMANDS_MAX: usize = 4;
 
+const DISCARDED_OUTPUT: &str = " Do the same if the group produces and the rollback has deleted its output, which it would \
+    otherwise never produce again.";
 const RETURNED_REASON: &str = "it may have committed at the source since";
 const RESET_REMEDY: &str =
     "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
@@ -348,8 +350,9 @@ fn describe(
             let left =
                 if selection.is_group_selected(group) { offsets_left_at_source(image, key) } else { None };
             let source = left.map(|left| list_offsets("The source had", &left.offsets)).unwrap_or_default();
+            let output = if offsets_ahead(image, key, saved).is_empty() { "" } else { DISCARDED_OUTPUT };
             return format!(
-                "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}"
+                "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}{output}"
             );
         }
         SavedOffsetsState::GroupReturned if selection.is_group_selected(group) => {

@@ -84,6 +84,11 @@ impl MirrorStatus {
         unknown.filter_map(|it| it.restricted_to(is_awaited)).collect()
     }
 
+    /// Whether the mirror has `--standby`. `false` until the controller has compared the clusters.
+    pub fn is_standby(&self) -> bool {
+        self.findings().iter().any(MirrorFinding::is_standby_note)
+    }
+
     /// Whether the source counts as gone for good. Only a failover says that of a source that cannot be read.
     pub fn is_source_gone(&self) -> bool {
         self.sync_failure.is_some()

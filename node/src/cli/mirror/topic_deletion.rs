@@ -93,9 +93,12 @@ impl MirrorLosses {
             }
             let impact = assess(client, &status, level).await;
             losses.migrated.retain_uncompared(&mut status, &impact);
-            let writable = status.topics.iter().filter(|it| it.phase.is_writable()).map(|it| it.name.clone());
-            losses.recopied.extend(impact.recopied_topics(&status, &mirrors, &writable.collect()));
-            losses.add_writable(&status, &impact, writable_partitions(client, &status.topics, &impact).await);
+            // On a standby, a new copy is the usual purpose of the deletion, and needs no warning.
+            losses
+                .recopied
+                .extend(impact.recopied_topics(&status, mirrors.iter().filter(|it| !it.is_standby())));
+            let partitions = writable_partitions(client, &status.topics, &impact).await;
+            losses.add_writable(&status, &impact, partitions, &impact.recopied_topics(&status, &mirrors));
             losses
                 .refusals
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
@@ -110,6 +113,7 @@ impl MirrorLosses {
         status: &MirrorStatus,
         impact: &DeletionImpact,
         partitions: Vec<WritablePartition>,
+        recopied: &SortedSet<String>,
     ) {
         let at_risk = partitions.iter().filter(|it| it.has_unconfirmed_copies());
         let mut topics = Vec::from_iter(at_risk.map(|it| it.name.topic.clone()));
@@ -124,6 +128,8 @@ impl MirrorLosses {
                 Vec::from_iter(lines).join("\n      ")
             );
             self.refusals.push(loss_reason(status, impact, &topics, &advice));
+        } else {
+            self.refusals.extend(discarded_writes_reason(&partitions, recopied));
         }
         self.produced.extend(partitions);
     }
@@ -231,6 +237,19 @@ async fn assess(client: &Client, status: &MirrorStatus, level: i16) -> DeletionI
         Err(_) => format!("it did not respond within {} seconds", COMPARISON_TIMEOUT.as_secs()),
     };
     DeletionImpact::unconfirmed(status, reason)
+}
+
+/// Explains a refusal to roll back topics that have received records. Their `recopied` successors would look complete.
+fn discarded_writes_reason(partitions: &[WritablePartition], recopied: &SortedSet<String>) -> Option<String> {
+    let rolled_back = partitions.iter().filter(|it| recopied.contains(&it.name.topic));
+    let lines = Vec::from_iter(rolled_back.filter_map(WritablePartition::describe_produced));
+    (!lines.is_empty()).then(|| {
+        format!(
+            "These records were produced here, and the copy that replaces the topic lacks them:\n      {}\n    \
+             `highwater consume` saves them. If an application derived them from another topic, rewind its group.",
+            lines.join("\n      ")
+        )
+    })
 }
 
 /// Explains a refusal to delete failed-over topics that no mirror compares with their source. The refusal lasts while

@@ -24,8 +24,8 @@ pub(in crate::cli) struct DeleteArgs {
     /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Delete a mirror's copy or promoted topic even if consumers are reading it, or the source does not confirm that it
-    /// still has the copied records
+    /// Delete a mirror's copy or promoted topic even if consumers are reading it, or it has records that a new copy may
+    /// not bring back
     #[arg(long)]
     force: bool,
     #[command(flatten)]

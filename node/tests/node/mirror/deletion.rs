@@ -84,7 +84,7 @@ fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
         assert!(!new.assert_output(preview, 0, "would be deleted").contains("partition 0"));
         new.produce("orders", 10..13);
         old.produce("orders", 20..25);
-        new.assert_output(preview, 0, "orders partition 0: offsets 10 to 12");
+        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 10 to 12");
         old.run_ok("topic trim orders --before-offset 4 --execute");
         new.assert_output(preview, 1, "offsets 0 to 3 and 10 to 12");
         old.run_ok("topic delete orders");
@@ -345,5 +345,18 @@ fn a_failed_over_topic_needs_force_without_its_mirror_while_it_has_copied_record
         new.run_ok("mirror delete old");
         new.run_ok("topic trim orders --before-offset 10 --execute");
         new.run_ok("topic delete orders");
+    });
+}
+
+#[test]
+fn a_promoted_topic_that_no_mirror_copies_again_is_deleted_with_its_new_records() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.produce("orders", 10..13);
+        new.assert_output("topic delete orders", 1, "These records were produced here");
+        new.run_ok("mirror create old --exclude-topics orders");
+        new.assert_output("topic delete orders", 0, "offsets 10 to 12");
     });
 }
