@@ -27,7 +27,7 @@ pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for
 /// The start of the note in which `forget --group` names the copies in which the group keeps a trial's offsets.
 pub const STILL_IN_EFFECT_PREFIX: &str = "The offsets from a deleted copy stay in effect in ";
 
-/// The maximum number of partitions for which a message spells out the reset.
+/// The maximum number of partitions for which a message has one command each.
 const RESET_COMMANDS_MAX: usize = 4;
 
 const DISCARDED_OUTPUT: &str = " Do the same if the group produces and the rollback has deleted its output, which it would \
@@ -277,7 +277,7 @@ fn restored_remedy(
             )
         }
         Some((_, selection)) if selection.is_group_selected(group) => {
-            format!("After a trial, {}", reset_advice(group, &saved.topic, &left))
+            format!("After a trial, {}", end_trial_advice(group, &saved.topic, &left, &saved.offsets))
         }
         _ => format!("After a trial, {}", lookup_advice(group, &saved.topic)),
     }
@@ -307,15 +307,35 @@ fn lookup_advice(group: &str, topic: &str) -> String {
 pub(crate) fn reset_advice(group: &str, topic: &str, source: &PartitionOffsets) -> String {
     let group = shell_quote(group);
     let reset = format!("highwater group reset-offsets {group} --topic {topic}");
-    let commands = source.iter().take(RESET_COMMANDS_MAX);
-    let commands =
-        commands.map(|(index, (offset, _))| format!("{reset}:{index} --to-offset {offset} --execute"));
-    let commands = Vec::from_iter(commands).join(" && ");
-    match source.len() {
-        0 => format!("`{reset} --to-earliest --execute` lets it read all records."),
-        1..=RESET_COMMANDS_MAX => format!("run `{commands}`."),
-        count => format!("reset all {count} partitions, beginning with `{commands}`."),
+    if source.is_empty() {
+        return format!("`{reset} --to-earliest --execute` lets it read all records.");
     }
+    if source.len() > RESET_COMMANDS_MAX {
+        let lines = source.iter().map(|(index, (offset, _))| format!(" {index},{offset}"));
+        return format!(
+            "run `printf '{topic},%s\\n'{} | highwater group reset-offsets {group} --from-file /dev/stdin --execute`.",
+            String::from_iter(lines)
+        );
+    }
+    let commands =
+        source.iter().map(|(index, (offset, _))| format!("{reset}:{index} --to-offset {offset} --execute"));
+    format!("run `{}`.", Vec::from_iter(commands).join(" && "))
+}
+
+/// Like [`reset_advice`], and also rewinds the partitions in which only the `trial` has committed.
+pub(crate) fn end_trial_advice(
+    group: &str,
+    topic: &str,
+    source: &PartitionOffsets,
+    trial: &PartitionOffsets,
+) -> String {
+    let mut offsets = source.clone();
+    if !source.is_empty() {
+        for index in trial.keys() {
+            offsets.entry(*index).or_insert((Offset::ZERO, String::new()));
+        }
+    }
+    reset_advice(group, topic, &offsets)
 }
 
 /// Returns a sentence, with a leading space, that lists `offsets`. Empty if there are none.

@@ -6,7 +6,7 @@ use super::{GroupTopicOffsets, OffsetComparison, TargetOffsets};
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::rollback::is_restored;
-use crate::saved_offsets::{list_offsets, reset_advice};
+use crate::saved_offsets::{end_trial_advice, list_offsets, reset_advice};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::metadata::{MirrorPhase, OffsetConflict};
 use highwater_core::text::shell_quote;
@@ -152,7 +152,8 @@ impl TargetOffsets<'_> {
         }
         // `promote` shows this note once the topic is writable, when `attach` skips it.
         let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
-            reset_advice(id, pair.topic_name, &pair.source) + &list_offsets("The source has", &pair.source)
+            end_trial_advice(id, pair.topic_name, &pair.source, &pair.target.offsets)
+                + &list_offsets("The source has", &pair.source)
         } else {
             self.remedy_text(pair)
         };

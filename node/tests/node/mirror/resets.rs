@@ -114,3 +114,21 @@ fn a_group_that_was_moved_back_exactly_needs_no_decision() {
         assert!(!new.run_ok("mirror promote old").contains("deleted copy"));
     });
 }
+
+#[test]
+fn the_advice_that_ends_a_trial_resets_every_partition() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --partitions 6");
+        for partition in 0..6 {
+            old.produce(&format!("orders --partition {partition}"), 0..3);
+        }
+        old.run_ok("group reset-offsets billing --topic orders:0,1,2,3,4 --to-offset 2 --execute");
+        new.mirror(old);
+        new.run_ok("consume orders --group billing --from earliest");
+        let output = new.assert_output("mirror promote old", 0, "If that was a trial");
+        assert!(output.contains("`printf 'orders,%s\\n' 0,2 1,2 2,2 3,2 4,2 5,0 | highwater"), "{output}");
+        let lines = "orders,0,2\norders,1,2\norders,2,2\norders,3,2\norders,4,2\norders,5,0\n";
+        new.run("group reset-offsets billing --from-file /dev/stdin --execute", lines);
+        assert_eq!(new.run_ok("consume orders --group billing").lines().count(), 8);
+    });
+}
