@@ -234,6 +234,11 @@ pub enum CopiedRule {
     /// The name of a topic that this mirror had when the topic was last deleted. While the mirror selects the name, no
     /// other mirror of its source copies it. Requires metadata format level 8.
     ReservedName(String),
+    /// Records that a deleted mirror had `--no-acls`. This entry and the next end with the next promotion, and occur only
+    /// in a [`SourceHistory`].
+    NoAcls,
+    /// The `--exclude-topics` pattern of a deleted mirror.
+    ExcludedTopics(String),
 }
 
 impl CopiedRule {

@@ -94,6 +94,7 @@ impl MirrorService {
         // A topic may stem from a stage whose history an operator has forgotten.
         let is_first_attempt = image.mirrors().get(name).is_none()
             && !image.mirrors().has_migrated_from(&mirror.cluster_id)
+            && image.mirrors().history().rules_of(&mirror.cluster_id).next().is_none()
             && image.topics().all(|topic| topic.is_internal());
         if !is_first_attempt && !added.is_empty() {
             notes.push(format!("These ACLs are added here: {}.", plan::format_name_list(&added)));

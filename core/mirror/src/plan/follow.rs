@@ -130,10 +130,8 @@ fn plan_batch(
         for topic in topics.live_topics(image, &catalog.cluster_id) {
             draft.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, topic, STANDBY_SUSPENDED));
         }
-    } else {
-        draft.report_former_standby();
     }
-    draft.report_former_keep_longer();
+    draft.report_former_options();
     draft.report_excluded_copies();
     draft.report_dead_letter_topics(catalog);
     draft.report_catalog_findings(catalog);
@@ -212,31 +210,6 @@ impl SyncDraft<'_> {
 
     fn exclude_command(&self) -> String {
         format!("`highwater mirror create {} --exclude-topics TOPIC`", self.name)
-    }
-
-    /// Warns that this mirror lacks the `--standby` of a deleted one, which an operator may have meant to recreate.
-    fn report_former_standby(&mut self) {
-        if self.inherited_rules.contains(&CopiedRule::Standby) {
-            let sentence = format!(
-                "An earlier mirror of this source had --standby. This one does not, so it keeps the permissions of producers \
-                 and moved consumers that the source revokes. Unless you are migrating, run \
-                 `highwater mirror create {} --standby`.",
-                self.name
-            );
-            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
-        }
-    }
-
-    /// Warns that this mirror lacks the `--keep-longer` of a deleted one.
-    fn report_former_keep_longer(&mut self) {
-        if !self.mirror.has_local_retention && self.inherited_rules.contains(&CopiedRule::KeepLonger) {
-            let sentence = format!(
-                "An earlier mirror of this source had --keep-longer. This one does not, so it deletes records when the \
-                 source does. To keep them, run `highwater mirror create {} --keep-longer`.",
-                self.name
-            );
-            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
-        }
     }
 
     /// Reports the selected topics that a standby has stopped copying. These notes must not block a promotion, so only

@@ -2,6 +2,7 @@
 //! cluster inherit it.
 
 use super::follow::{RECORDS_MAX, SyncDraft};
+use super::former_options::{is_option_marker, option_markers};
 use super::values::{current_value, describe_value};
 use super::{MirrorPlanResult, format_name_list};
 use crate::catalog::SourceCatalog;
@@ -261,7 +262,9 @@ pub(super) fn record_migrated_name(
         |rule, is_present| source_record(SourceRecord::Rule(mirror.cluster_id.clone(), rule, is_present));
     let mut records = saved_settings::discard(image, &mirror.cluster_id, topic);
     if matches!(phase, MirrorPhase::Promoted(_)) {
-        records.extend([CopiedRule::Standby, CopiedRule::KeepLonger].map(|flag| record(flag, false)));
+        let markers =
+            image.mirrors().history().rules_of(&mirror.cluster_id).filter(|it| is_option_marker(it));
+        records.extend(markers.map(|marker| record(marker.clone(), false)));
     }
     records.extend([
         record(CopiedRule::MigratedName(topic.to_owned()), true),
@@ -323,9 +326,7 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
         markers.push(CopiedRule::ExcludedAcls(exclusion));
     }
     markers.extend(mirrors.options(name).excluded_settings.iter().cloned().map(CopiedRule::ExcludedSetting));
-    markers.extend(mirrors.is_standby(name).then_some(CopiedRule::Standby));
-    markers
-        .extend(mirrors.get(name).is_some_and(|it| it.has_local_retention).then_some(CopiedRule::KeepLonger));
+    markers.extend(option_markers(image, name));
     let groups = mirrors.options(name).excluded_groups.clone();
     if !groups.is_empty() {
         let own = topics.iter().filter(|(id, _)| mirrors.topic(*id).is_some());

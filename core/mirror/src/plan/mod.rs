@@ -16,6 +16,7 @@ mod defaults;
 mod definition;
 mod exclusions;
 mod follow;
+mod former_options;
 mod history;
 mod open_topics;
 mod pausing;

@@ -249,6 +249,8 @@ impl SyncDraft<'_> {
                 | CopiedRule::KeepLonger
                 | CopiedRule::ExcludedSetting(_)
                 | CopiedRule::ReservedName(_)
+                | CopiedRule::NoAcls
+                | CopiedRule::ExcludedTopics(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

@@ -240,3 +240,21 @@ fn the_advice_about_an_unchecked_acl_says_what_its_removal_opens_or_blocks() {
         assert!(refusal.contains("every topic for User:eve. If no client of orders needs it"), "{refusal}");
     });
 }
+
+#[test]
+fn a_second_attempt_reports_the_restrictions_that_it_has_dropped() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "* --no-acls --exclude-topics refunds");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        let output = new.mirror(old);
+        for part in [
+            "These ACLs are added here",
+            "had --no-acls",
+            "refunds: an earlier mirror of this source excluded it",
+        ] {
+            assert!(output.contains(part), "{part}: {output}");
+        }
+        new.assert_output("mirror promote old", 1, "had --no-acls");
+    });
+}
