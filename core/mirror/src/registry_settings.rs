@@ -3,6 +3,7 @@
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::plan::format_name_list;
 
 /// A global setting of the registry, other than its compatibility level, that differs after a copy.
 #[derive(Debug)]
@@ -36,4 +37,16 @@ pub fn registry_mode_finding(mode: &str) -> MirrorFinding {
          `highwater schema mode --set READWRITE` here."
     );
     MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Schemas)
+}
+
+/// Returns the note about `subjects` that reject new versions in the target because they do so at the source.
+pub fn read_only_subjects_finding(subjects: &[String]) -> Option<MirrorFinding> {
+    (!subjects.is_empty()).then(|| {
+        let sentence = format!(
+            "These subjects are read-only at the source, and here too: {}. If that was only meant for the migration, run \
+             `highwater schema mode SUBJECT --set READWRITE` here after the promotion.",
+            format_name_list(subjects)
+        );
+        MirrorFinding::new(FindingVerdict::Note, sentence)
+    })
 }

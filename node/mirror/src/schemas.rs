@@ -17,7 +17,7 @@ pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{self, format_name_list, mirrored_topics};
 pub use highwater_mirror::promotion::NewerVersions;
 pub use highwater_mirror::registry_settings::GlobalSettingDifference;
-use highwater_mirror::registry_settings::registry_mode_finding;
+use highwater_mirror::registry_settings::{read_only_subjects_finding, registry_mode_finding};
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use highwater_mirror::schema_deletions::{
     deferred_conflict_finding, deleted_subjects_finding, hidden_subjects_finding,
@@ -82,6 +82,8 @@ pub struct SchemaReport {
     pub deviations: Vec<String>,
     /// The global mode of the target's registry, if it rejects registrations and differs from the source's.
     pub restrictive_mode: Option<String>,
+    /// The subjects whose copied mode rejects new versions.
+    pub read_only_subjects: Vec<String>,
     /// The other global settings that differ from the source's.
     pub global_settings: Vec<GlobalSettingDifference>,
 }
@@ -436,6 +438,7 @@ fn publish_report(
         has_hidden_subjects,
         deviations,
         restrictive_mode,
+        read_only_subjects,
         global_settings,
     } = report;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
@@ -464,6 +467,7 @@ fn publish_report(
     state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
     state.decisions.extend(has_hidden_subjects.then(hidden_subjects_finding));
     state.notes = staged_deletions.findings();
+    state.notes.extend(read_only_subjects_finding(&read_only_subjects));
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
 }

@@ -134,6 +134,7 @@ fn plan_batch(
     draft.report_former_options();
     draft.report_excluded_copies();
     draft.report_dead_letter_topics(catalog);
+    draft.report_blocking_quotas(catalog, &topics);
     draft.report_catalog_findings(catalog);
     (draft.records, merge_findings(draft.findings))
 }

@@ -17,6 +17,9 @@ use highwater_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, EntityData, OpData,
 };
 
+/// The lowest quota, in bytes per second, that an operator plausibly means as a limit and not as a block.
+const USABLE_BYTE_RATE_MIN: f64 = 1000.0;
+
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Identifies a quota or group setting by the client entity or group that it belongs to, and by its name.
@@ -100,6 +103,34 @@ impl SyncDraft<'_> {
         } else {
             self.follow_value(key, source_value, own_copy, topics);
         }
+    }
+
+    /// Asks for a decision about the copied quotas that are low enough to stop a client. As with a Deny ACL, the source may
+    /// have set one only in order to move the client.
+    pub(super) fn report_blocking_quotas(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
+        let mut blocking = Vec::new();
+        for ((entity, name), limit) in catalog.quotas.iter().flatten() {
+            let owner = ValueOwner::Clients(entity.clone());
+            let is_copied =
+                || current_value(self.image(), &owner, name).is_some_and(|it| it.parse() == Ok(*limit));
+            if name.ends_with("_byte_rate") && *limit < USABLE_BYTE_RATE_MIN && is_copied() {
+                blocking.push(format!("{} ({limit})", describe_value(&owner, name)));
+            }
+        }
+        if blocking.is_empty() {
+            return;
+        }
+        let sentence = format!(
+            "These quotas of the source let almost no bytes pass, here too: {}. If their only purpose was to move a \
+             client, remove them here with `kafka-configs.sh`.",
+            format_name_list(&blocking)
+        );
+        let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+        self.findings.push(if topics.is_declared_standby() {
+            finding
+        } else {
+            finding.needing(Decision::Acls)
+        });
     }
 
     /// Reports to the operator each share group whose dead-letter topic is still being copied by a mirror. If

@@ -183,6 +183,7 @@ impl Copier {
             has_hidden_subjects: self.contents.has_hidden_subjects(),
             deviations,
             global_settings,
+            read_only_subjects: self.read_only_subjects(),
             restrictive_mode: mode
                 .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })
@@ -254,6 +255,15 @@ impl Copier {
                 && subject.versions.iter().any(|it| it.deleted)
         });
         followed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Lists the subjects that get a read-only mode from the source.
+    fn read_only_subjects(&self) -> Vec<String> {
+        let read_only = self.import.desired.subjects.iter().filter(|(name, subject)| {
+            self.import.is_following(name)
+                && subject.settings.mode.as_deref().is_some_and(|it| it.starts_with("READONLY"))
+        });
+        read_only.map(|(name, _)| name.clone()).collect()
     }
 
     fn topic_of(&self, name: &str) -> Option<String> {

@@ -56,3 +56,15 @@ fn a_registry_that_has_lost_all_subjects_deletes_none() {
     }
     assert_eq!(live_subjects(&target), [true; 3]);
 }
+
+#[test]
+fn a_promotion_names_the_subjects_that_the_source_has_frozen() {
+    let (source, target) = mirrored_pair();
+    source.run("schema mode orders-value --set READONLY").ok();
+    assert!(
+        target
+            .run("mirror promote old")
+            .ok()
+            .contains("read-only at the source, and here too: orders-value.")
+    );
+}
