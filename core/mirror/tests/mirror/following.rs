@@ -110,6 +110,22 @@ fn many_topics_are_created_in_several_batches_and_an_existing_topic_is_unchanged
 }
 
 #[test]
+fn a_copied_quota_that_stops_a_client_needs_a_decision() {
+    for (rate, is_reported) in [(1.0, true), (1000.0, false)] {
+        let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+        let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
+        let quotas = [((user, "producer_byte_rate".to_owned()), rate)];
+        let notes = fixture.follow(&SourceCatalog {
+            quotas: Some(quotas.into_iter().collect()),
+            ..fixture.source.catalog()
+        });
+        let is_decision =
+            |note: &String| note.contains("almost no bytes") && note.ends_with("--accept acls.");
+        assert_eq!(notes.iter().any(is_decision), is_reported, "{notes:?}");
+    }
+}
+
+#[test]
 fn copied_acls_follow_and_quotas_do_until_the_first_promotion() {
     let allow = |topic: &str| Acl { permission: Permission::Allow, ..fence_acl(topic) };
     let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);

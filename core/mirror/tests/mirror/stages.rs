@@ -288,9 +288,9 @@ fn follow_quota(fixture: &mut MirrorFixture, cluster_id: &str, rate: Option<f64>
 #[test]
 fn a_quota_of_a_rehearsal_with_another_source_needs_a_decision() {
     let mut fixture = first_stage(&[]);
-    follow_quota(&mut fixture, CLUSTER, Some(10.0));
+    follow_quota(&mut fixture, CLUSTER, Some(10_000.0));
     replace_mirror(&mut fixture, &Mirror { cluster_id: "production".to_owned(), ..mirror() });
-    for (rate, needs_decision) in [(Some(20.0), true), (None, true), (Some(10.0), false)] {
+    for (rate, needs_decision) in [(Some(20_000.0), true), (None, true), (Some(10_000.0), false)] {
         let findings = follow_quota(&mut fixture, "production", rate);
         assert_eq!(findings.contains("came from another source"), needs_decision, "{findings}");
         assert_eq!(findings.contains("--accept acls"), needs_decision, "{findings}");
