@@ -5,7 +5,6 @@ use crate::error::SourceError;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
-use crate::selection::{TopicDecision, selection_of};
 use crate::status::{CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionReports, TopicStatus};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -226,17 +225,16 @@ impl DeletionImpact {
         TargetOnlyOffsets { copied, produced: (!produced.is_empty()).then_some(produced) }
     }
 
-    /// Returns the writable topics of `status` that one of `mirrors` would replace with a read-only copy.
-    pub fn recopied_topics<'a>(
-        &self,
-        status: &MirrorStatus,
-        mirrors: impl IntoIterator<Item = &'a MirrorStatus>,
-    ) -> SortedSet<String> {
+    /// Returns the writable topics of `status` that one of `mirrors` would replace with a read-only copy. Their deletion
+    /// may be meant as a rollback, or to remove or recreate the topic. On a standby, only the first is usual.
+    pub fn recopied_topics(&self, status: &MirrorStatus, mirrors: &[MirrorStatus]) -> SortedSet<String> {
         let writable = status.topics.iter().filter(|it| it.phase.is_writable());
         let mut topics = SortedSet::from_iter(writable.map(|it| it.name.clone()));
         topics.retain(|name| !self.absent_at_source.contains(name));
         let mut recopied = SortedSet::new();
-        for mirror in mirrors.into_iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id) {
+        for mirror in
+            mirrors.iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id && !it.is_standby())
+        {
             let mut selected = topics.clone();
             mirror.retain_selected(&mut selected);
             recopied.extend(selected);
@@ -318,20 +316,10 @@ fn is_contained_in_source(
     })
 }
 
-/// Whether `topic delete` must compare the topic `name` with a source first. That applies to the topics of mirrors, and
-/// to those of deleted mirrors if they have failed over, if their source has a mirror, or if a mirror selects their name.
+/// Whether `topic delete` must check the records of the topic `name` first, because a mirror has copied it.
 pub fn is_protected(image: &MetadataImage, name: &str) -> bool {
-    let Some(topic) = image.topic(name) else { return false };
     let mirrors = image.mirrors();
-    if mirrors.topic(topic.id).is_some() {
-        return true;
-    }
-    let Some(origin) = mirrors.history().topic(topic.id) else { return false };
-    let has_failed_over = !origin.failover_ends.is_empty();
-    has_failed_over
-        || mirrors.iter().any(|(mirror, definition)| {
-            definition.cluster_id == origin.cluster_id
-                || selection_of(image, mirror)
-                    .is_some_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
-        })
+    image
+        .topic(name)
+        .is_some_and(|it| mirrors.topic(it.id).is_some() || mirrors.history().topic(it.id).is_some())
 }

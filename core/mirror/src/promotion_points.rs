@@ -67,8 +67,8 @@ impl PromotionPoints {
         }
     }
 
-    /// Leaves each topic either here, for a warning, or in `status`, for the check. A topic that the source no longer
-    /// has and that no mirror would replace has completed its migration, and gets only the warning.
+    /// Leaves each topic either here, as uncompared, or in `status`, for the comparison. A topic that the source no longer
+    /// has and that no mirror would replace has completed its migration, and cannot be compared.
     pub fn retain_uncompared(&mut self, status: &mut MirrorStatus, impact: &DeletionImpact) {
         status
             .topics
@@ -78,10 +78,9 @@ impl PromotionPoints {
         }
     }
 
-    /// Describes the topics that became writable through a failover.
-    pub fn failed_over_topics(&self) -> Vec<TopicStatus> {
-        let topics = self.0.iter().filter(|(_, topic)| topic.has_failed_over());
-        topics.map(|(name, topic)| topic.status(name.clone())).collect()
+    /// Describes the topics as a mirror's status would.
+    pub fn statuses(&self) -> Vec<TopicStatus> {
+        self.0.iter().map(|(name, topic)| topic.status(name.clone())).collect()
     }
 
     /// Returns the names of the topics.
@@ -222,12 +221,8 @@ impl WritableTopic {
         TopicStatus { name, phase, is_paused: false, source_growth: 0, partitions }
     }
 
-    const fn has_failed_over(&self) -> bool {
-        !self.origin.failover_ends.is_empty()
-    }
-
     const fn verb(&self) -> &'static str {
-        if self.has_failed_over() { "failed over" } else { "promoted" }
+        if self.origin.failover_ends.is_empty() { "promoted" } else { "failed over" }
     }
 
     fn describe(&self, index: usize) -> String {

@@ -85,7 +85,7 @@ impl MirrorStatus {
     }
 
     /// Whether the mirror has `--standby`. `false` until the controller has compared the clusters.
-    pub fn is_standby(&self) -> bool {
+    pub(crate) fn is_standby(&self) -> bool {
         self.findings().iter().any(MirrorFinding::is_standby_note)
     }
 

@@ -29,6 +29,13 @@ const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) const UNKNOWN_CONSUMERS: &str = "It is unknown whether a disconnected consumer without a group holds a \
     position here. Restart any such consumer from a valid offset, or it may skip records of the next copy.";
 
+/// What a rollback may do with the records that producers have written to the target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum ProducedRecords {
+    Protect,
+    Discard,
+}
+
 /// What the deletion of mirror topics loses.
 #[derive(Default)]
 pub(in crate::cli) struct MirrorLosses {
@@ -38,6 +45,8 @@ pub(in crate::cli) struct MirrorLosses {
     only_copies: Vec<String>,
     /// Why the deletion needs `--force`.
     refusals: Vec<String>,
+    /// Why the deletion needs `--discard-produced`.
+    discarded_writes: Vec<String>,
     /// Why the topics could not be compared with their sources, although a mirror may protect them.
     unchecked: Option<String>,
     /// The topics whose offsets the cluster saves for their next copy.
@@ -93,18 +102,14 @@ impl MirrorLosses {
             }
             let impact = assess(client, &status, level).await;
             losses.migrated.retain_uncompared(&mut status, &impact);
-            // On a standby, a new copy is the usual purpose of the deletion, and needs no warning.
-            losses
-                .recopied
-                .extend(impact.recopied_topics(&status, mirrors.iter().filter(|it| !it.is_standby())));
-            let partitions = writable_partitions(client, &status.topics, &impact).await;
-            losses.add_writable(&status, &impact, partitions, &impact.recopied_topics(&status, &mirrors));
+            losses.recopied.extend(impact.recopied_topics(&status, &mirrors));
+            losses.add_writable(&status, &impact, writable_partitions(client, &status.topics, &impact).await);
             losses
                 .refusals
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
             losses.only_copies.extend(impact.only_copies);
         }
-        losses.refusals.extend(uncompared_failover_reason(client, &losses.migrated).await);
+        losses.refusals.extend(uncompared_topics_reason(client, &losses.migrated).await);
         Ok(losses)
     }
 
@@ -113,7 +118,6 @@ impl MirrorLosses {
         status: &MirrorStatus,
         impact: &DeletionImpact,
         partitions: Vec<WritablePartition>,
-        recopied: &SortedSet<String>,
     ) {
         let at_risk = partitions.iter().filter(|it| it.has_unconfirmed_copies());
         let mut topics = Vec::from_iter(at_risk.map(|it| it.name.topic.clone()));
@@ -129,24 +133,28 @@ impl MirrorLosses {
             );
             self.refusals.push(loss_reason(status, impact, &topics, &advice));
         } else {
-            self.refusals.extend(discarded_writes_reason(&partitions, recopied));
+            self.discarded_writes.extend(discarded_writes_reason(&partitions));
         }
         self.produced.extend(partitions);
     }
 
-    /// Refuses a deletion that needs `--force`.
-    pub(in crate::cli) fn check(&self) -> Result<(), CliError> {
+    /// Refuses a deletion that needs `--force` or `--discard-produced`.
+    pub(in crate::cli) fn check(&self, produced: ProducedRecords) -> Result<(), CliError> {
         if let Some(reason) = &self.unchecked {
             return Err(CliError::new(format!(
                 "nothing is deleted, because {reason}\n  --force deletes without that check"
             )));
         }
-        if self.refusals.is_empty() {
+        let unaccepted: &[String] =
+            if produced == ProducedRecords::Discard { &[] } else { &self.discarded_writes };
+        let reasons = [&self.refusals, unaccepted].concat();
+        if reasons.is_empty() {
             return Ok(());
         }
+        let flag = if self.refusals.is_empty() { "--discard-produced" } else { "--force" };
         Err(CliError::new(format!(
-            "nothing is deleted, because a new copy may not bring all records back\n  {}\n  --force deletes them anyway",
-            self.refusals.join("\n  ")
+            "nothing is deleted, because a new copy may not bring all records back\n  {}\n  {flag} deletes them anyway",
+            reasons.join("\n  ")
         )))
     }
 
@@ -166,6 +174,7 @@ impl MirrorLosses {
         let has_deleted_copy = self.saved_offsets.iter().any(|topic| deleted.contains(topic));
         records
             .into_iter()
+            .chain(self.produced.iter().filter_map(WritablePartition::describe_copied))
             .chain(produced_warning(&self.produced))
             .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
@@ -239,28 +248,27 @@ async fn assess(client: &Client, status: &MirrorStatus, level: i16) -> DeletionI
     DeletionImpact::unconfirmed(status, reason)
 }
 
-/// Explains a refusal to roll back topics that have received records. Their `recopied` successors would look complete.
-fn discarded_writes_reason(partitions: &[WritablePartition], recopied: &SortedSet<String>) -> Option<String> {
-    let rolled_back = partitions.iter().filter(|it| recopied.contains(&it.name.topic));
-    let lines = Vec::from_iter(rolled_back.filter_map(WritablePartition::describe_produced));
+/// Explains a refusal to delete writable topics that have received records, while their migration can be rolled back.
+fn discarded_writes_reason(partitions: &[WritablePartition]) -> Option<String> {
+    let lines = Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_produced));
     (!lines.is_empty()).then(|| {
         format!(
-            "These records were produced here, and the copy that replaces the topic lacks them:\n      {}\n    \
+            "These records were produced here, so the source lacks them:\n      {}\n    \
              `highwater consume` saves them. If an application derived them from another topic, rewind its group.",
             lines.join("\n      ")
         )
     })
 }
 
-/// Explains a refusal to delete failed-over topics that no mirror compares with their source. The refusal lasts while
-/// they have copied records, because a standby may have kept records that the source has lost.
-async fn uncompared_failover_reason(client: &Client, migrated: &PromotionPoints) -> Option<String> {
+/// Explains a refusal to delete migrated topics that no mirror compares with their source. The refusal lasts while they
+/// have copied records. Afterwards, they are ordinary topics.
+async fn uncompared_topics_reason(client: &Client, migrated: &PromotionPoints) -> Option<String> {
     let nothing_confirmed = DeletionImpact::default();
-    let partitions = writable_partitions(client, &migrated.failed_over_topics(), &nothing_confirmed).await;
+    let partitions = writable_partitions(client, &migrated.statuses(), &nothing_confirmed).await;
     partitions.iter().any(WritablePartition::has_unconfirmed_copies).then(|| {
         format!(
-            "These records are in failed-over topics, and no mirror confirms that the source has them:\n      {}\n    \
-             `highwater consume` saves them. After a rehearsal, create the mirror again without --wait, so that this \
+            "These records are in topics that a deleted mirror has copied, and no mirror confirms that the source has them:\n      {}\n    \
+             `highwater consume` saves them. For a rollback, create the mirror again without --wait, so that this \
              command can compare them with the source.",
             Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_all)).join("\n      ")
         )

@@ -1,6 +1,6 @@
 //! `highwater topic delete`
 
-use crate::cli::mirror::topic_deletion::MirrorLosses;
+use crate::cli::mirror::topic_deletion::{MirrorLosses, ProducedRecords};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -28,6 +28,10 @@ pub(in crate::cli) struct DeleteArgs {
     /// not bring back
     #[arg(long)]
     force: bool,
+    /// In a rollback or after a rehearsal, discard the records that were produced since the topic became writable. Unlike
+    /// --force, still refuse to delete copied records that the source lacks
+    #[arg(long)]
+    discard_produced: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -48,8 +52,11 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let (outcome, failures, mut not_backed_up, losses) = args.connect.run(|cluster| async move {
         let losses = MirrorLosses::find(&cluster, &args.topics).await;
         if !args.force {
-            losses.check()?;
-            losses.check_consumers(&cluster).await?;
+            let produced =
+                if args.discard_produced { ProducedRecords::Discard } else { ProducedRecords::Protect };
+            // `--force` overrides both checks, so the refusal reports both.
+            let checks = [losses.check(produced), losses.check_consumers(&cluster).await];
+            CliError::combine(Vec::from_iter(checks.into_iter().filter_map(Result::err)))?;
         }
         if mode.is_dry_run() {
             let not_backed_up = unsaved::find(&cluster, &args.topics).await;

@@ -86,7 +86,7 @@ fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
         old.produce("orders", 20..25);
         new.assert_output("topic delete orders", 1, "orders partition 0: offsets 10 to 12");
         old.run_ok("topic trim orders --before-offset 4 --execute");
-        new.assert_output(preview, 1, "offsets 0 to 3 and 10 to 12");
+        new.assert_output(&format!("{preview} --discard-produced"), 1, "offsets 0 to 3 and 10 to 12");
         old.run_ok("topic delete orders");
         new.assert_output("topic delete orders", 1, "offsets 0 to 9 and 10 to 12");
         create_orders(old, 2);
@@ -94,7 +94,7 @@ fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
         assert_eq!(new.run_ok("consume orders"), numbers(0..13));
         new.assert_output(&format!("{preview} --force"), 0, "no longer has: orders.");
         new.run_ok("topic trim orders --before-offset 11 --execute");
-        new.assert_output("topic delete orders", 0, "offsets 11 to 12");
+        new.assert_output("topic delete orders --discard-produced", 0, "offsets 11 to 12");
     });
 }
 
@@ -184,7 +184,6 @@ fn replacing_a_former_copy_with_one_of_another_source_needs_force() {
         let other = Operator::at(other_source.address());
         other.run_ok("topic create clicks --partitions 1");
         new.mirror(&other);
-        new.run_ok("topic delete orders --dry-run");
         other.run_ok("topic create orders --partitions 1");
         new.assert_output("mirror verify old", 1, "exists here already");
         new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9");
@@ -329,7 +328,7 @@ fn deleting_a_mirror_names_the_kept_records_that_the_source_lacks() {
         for command in ["mirror delete old --dry-run", "mirror delete old"] {
             new.assert_output(command, 0, "orders partition 0: offsets 0 to 3.");
         }
-        new.assert_output("topic delete orders", 0, "including copied ones");
+        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9");
     });
 }
 
@@ -349,7 +348,7 @@ fn a_failed_over_topic_needs_force_without_its_mirror_while_it_has_copied_record
 }
 
 #[test]
-fn a_promoted_topic_that_no_mirror_copies_again_is_deleted_with_its_new_records() {
+fn records_produced_since_the_promotion_are_deleted_only_on_request() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         new.mirror(old);
@@ -357,6 +356,7 @@ fn a_promoted_topic_that_no_mirror_copies_again_is_deleted_with_its_new_records(
         new.produce("orders", 10..13);
         new.assert_output("topic delete orders", 1, "These records were produced here");
         new.run_ok("mirror create old --exclude-topics orders");
-        new.assert_output("topic delete orders", 0, "offsets 10 to 12");
+        new.assert_output("topic delete orders", 1, "--discard-produced deletes them");
+        new.assert_output("topic delete orders --discard-produced", 0, "offsets 10 to 12");
     });
 }

@@ -121,7 +121,7 @@ fn a_group_that_moves_after_the_deletion_keeps_its_position() {
         create_orders(old, 2);
         complete_stage(old, new, "orders");
         commit(new, 9);
-        new.run_ok("topic delete orders");
+        new.run_ok("topic delete orders --force");
         start_stage(old, new, "orders");
         new.run_ok("mirror promote old --accept offsets");
         assert_eq!(committed(new), 9);
@@ -210,7 +210,7 @@ fn waiting_fails_while_a_recreated_topic_prevents_the_second_copy() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
         complete_stage(old, new, "orders");
-        new.run_ok("topic delete orders");
+        new.run_ok("topic delete orders --force");
         new.run_ok("topic create orders");
         let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
         new.assert_output(&create, 1, "does not copy every topic");
@@ -471,7 +471,7 @@ fn attach_and_topic_delete_name_the_promotion_point() {
         new.assert_output("mirror verify old", 1, "mirror attach");
         new.assert_output("mirror attach old billing --execute", 0, "refunds:0 --to-offset 10");
         new.run_ok("mirror delete old --force");
-        new.assert_output("topic delete refunds --dry-run", 0, "promoted at offset 10");
+        new.assert_output("topic delete refunds --dry-run --force", 0, "promoted at offset 10");
     });
 }
 
@@ -509,7 +509,7 @@ fn trial_offsets_of_a_group_that_the_source_lacks_need_a_decision_after_the_mirr
         new.run_ok("mirror promote old");
         new.run_ok("group reset-offsets trial --topic refunds --to-offset 5 --execute");
         new.run_ok("mirror delete old");
-        new.run_ok("topic delete refunds");
+        new.run_ok("topic delete refunds --force");
         start_stage(old, new, "refunds");
         new.assert_output("mirror promote old", 1, "reset-offsets trial --topic refunds --to-earliest");
     });

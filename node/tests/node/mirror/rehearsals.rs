@@ -27,10 +27,20 @@ fn a_deletion_names_the_topics_that_a_mirror_copies_again() {
         new.produce("orders", 0..3);
         new.produce("prices", 0..3);
         new.assert_output("mirror promote old", 0, "already promoted");
-        new.assert_output("topic delete orders --dry-run", 0, "they are then read-only: orders");
-        new.assert_output("topic delete orders", 0, "It is unknown whether a disconnected consumer");
+        new.assert_output(
+            "topic delete orders --discard-produced --dry-run",
+            0,
+            "they are then read-only: orders",
+        );
+        new.assert_output(
+            "topic delete orders --discard-produced",
+            0,
+            "It is unknown whether a disconnected consumer",
+        );
         new.run_ok("mirror create old --exclude-topics prices --wait");
-        assert!(!new.assert_output("topic delete prices", 0, "prices").contains("read-only"));
+        assert!(
+            !new.assert_output("topic delete prices --discard-produced", 0, "prices").contains("read-only")
+        );
         new.run_ok("mirror create old --wait");
         let topics = new.run_ok("topic list");
         assert!(topics.contains("orders") && !topics.contains("prices"), "{topics}");

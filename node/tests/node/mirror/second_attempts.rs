@@ -38,7 +38,7 @@ fn a_restored_offset_ends_at_the_promotion() {
         new.run_ok("mirror delete old");
         new.produce("orders", 10..15);
         commit(new, 15);
-        new.run_ok("topic delete orders");
+        new.run_ok("topic delete orders --force");
         old.produce("orders", 20..30);
     });
 }
@@ -119,7 +119,7 @@ fn commits_in_an_unknown_order_leave_the_saved_offsets_to_a_decision() {
         new.run_ok("mirror delete old");
         commit(old, 7);
         commit(new, 8);
-        new.run_ok("topic delete orders");
+        new.run_ok("topic delete orders --force");
         assert!(!new.mirror(old).contains("mirror forget"));
         new.assert_output("mirror promote old", 1, "They were 8 in partition 0. The source had 7");
     });

@@ -264,7 +264,7 @@ fn a_rollback_does_not_guess_the_source_offsets_of_a_group_that_was_left_out() {
         new.run_ok("mirror promote old");
         commit(new, 3);
         new.run_ok("mirror delete old");
-        new.run_ok("topic delete orders");
+        new.run_ok("topic delete orders --force");
         new.mirror(old);
         new.assert_output("mirror promote old", 1, "They were 3 in partition 0.");
         new.run_ok("mirror promote old --accept offsets");
@@ -290,7 +290,8 @@ fn a_running_consumer_blocks_the_deletion_of_a_copy() {
         new.run_ok("mirror delete old");
         new.assert_output("topic delete orders", 1, "still consume orders");
         drop(member);
-        new.run_ok("topic delete orders");
+        let refusal = new.assert_output("topic delete orders", 1, "no mirror confirms");
+        assert!(!refusal.contains("still consume"), "{refusal}");
     });
 }
 

@@ -235,7 +235,8 @@ fn a_second_attempt_names_the_topics_and_grants_of_the_first() {
     new.mirror(&old);
     new.run_ok("mirror promote old");
     new.run_ok("acl allow --user tester --operation read --topic orders");
-    new.run_ok("topic delete orders");
+    // That ACL keeps the operator from reading the topic's offsets.
+    new.run_ok("topic delete orders --discard-produced");
     new.assert_output("mirror create old --wait", 0, "that they have got here since: prices.");
     new.assert_output("mirror promote old", 1, "a trial has left it");
     new.assert_output("mirror promote old --accept acls", 0, "that they have got here since: prices.");
