@@ -30,8 +30,8 @@ pub const STILL_IN_EFFECT_PREFIX: &str = "The offsets from a deleted copy stay i
 /// The maximum number of partitions for which a message has one command each.
 const RESET_COMMANDS_MAX: usize = 4;
 
-const DISCARDED_OUTPUT: &str = " Do the same if the group produces and the rollback has deleted its output, which it would \
-    otherwise never produce again.";
+const DISCARDED_OUTPUT: &str = " If the group produces and the rollback has deleted its output, it needs the source's \
+    offsets in order to produce that output again.";
 const RETURNED_REASON: &str = "it may have committed at the source since";
 const RESET_REMEDY: &str =
     "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
