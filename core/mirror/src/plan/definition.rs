@@ -12,6 +12,7 @@ use highwater_core::metadata::{
     CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
     MirrorTopic, PlanContext, Record,
 };
+use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
 
@@ -219,7 +220,10 @@ fn remaining_copies_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     }
     let mut acls = Vec::new();
     let mut values = Vec::new();
-    for rule in mirrors.rules_of(name) {
+    // The mirror follows the ACLs of deleted mirrors too. A partial list could name a denial without its grants.
+    let inherited = mirrors.get(name).into_iter().flat_map(|it| mirrors.history().rules_of(&it.cluster_id));
+    let inherited = inherited.filter(|rule| matches!(rule, CopiedRule::Acl(_)));
+    for rule in SortedSet::from_iter(mirrors.rules_of(name).chain(inherited)) {
         match rule {
             CopiedRule::Acl(acl) if image.security().acls.contains(acl) => acls.push(acl.to_string()),
             _ => values.extend(history::value_key(rule).map(|(owner, name)| describe_value(&owner, name))),
@@ -228,7 +232,8 @@ fn remaining_copies_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let acls_note = (!acls.is_empty()).then(|| {
         format!(
             "These copied ACLs stay here until `highwater acl remove`: {}. Leave them if you will mirror this source again, \
-             because no mirror restores a grant that you have removed.",
+             because no mirror restores a grant that you have removed, or if an earlier stage uses them. Remove a Deny ACL \
+             only after the grants that it restricts, which `highwater acl list` shows.",
             format_name_list(&acls)
         )
     });

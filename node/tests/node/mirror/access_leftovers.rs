@@ -258,3 +258,16 @@ fn a_second_attempt_reports_the_restrictions_that_it_has_dropped() {
         new.assert_output("mirror promote old", 1, "had --no-acls");
     });
 }
+
+#[test]
+fn an_abandoned_second_attempt_lists_the_grants_of_the_first() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        complete_stage(old, new, "orders,refunds");
+        new.run_ok("topic delete orders refunds");
+        new.mirror(old);
+        let output =
+            new.assert_output("mirror delete old --delete-topics --execute", 0, "These copied ACLs stay");
+        assert!(output.contains("allow read on every topic for User:eve"), "{output}");
+    });
+}
