@@ -98,6 +98,7 @@ impl SyncDraft<'_> {
             } else if is_new_grant
                 && let Some(finding) = self
                     .opening_grant_finding(acl, source_acls, topics, access)
+                    .or_else(|| self.failed_over_grant_finding(acl, source_acls, topics, access))
                     .or_else(|| self.unprotected_copy_finding(acl, topics))
                     .or_else(|| self.regrant_finding(acl, source_acls, topics, access))
                     .or_else(|| self.broad_grant_finding(acl, source_acls, topics))

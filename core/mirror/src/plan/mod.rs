@@ -3,6 +3,7 @@
 
 mod acl_access;
 mod acl_advice;
+mod acl_failover;
 mod acl_guard;
 mod acl_narrowing;
 mod acl_overlap;

@@ -99,3 +99,19 @@ fn a_failover_without_a_comparison_lists_the_acls_of_a_rehearsal() {
     let output = new.assert_output("mirror failover old", 0, "may have left them: allow read on topic");
     assert!(output.contains("perhaps in a rehearsal: deny read"), "{output}");
 }
+
+#[test]
+fn a_returned_source_grants_no_access_to_failed_over_topics() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        create_standby(old, new);
+        new.run_ok("mirror failover old");
+        old.run_ok("topic create rescue");
+        new.until("topic list", "rescue");
+        old.run_ok("acl allow --user eve --operation all --topic * --cluster");
+        new.assert_output("mirror verify old", 1, "would open orders, which failed over");
+        assert!(!new.run_ok("acl list").contains("eve"));
+        new.run_ok("topic delete orders");
+        new.until("acl list", "eve");
+    });
+}
