@@ -71,6 +71,9 @@ impl ValueModel {
     }
 
     async fn set(&mut self, session: &mut OperatorSession, side: ClusterSide, value: Option<u32>) -> Checked {
+        // A quota below 1,000 bytes per second would count as a block, and need a decision.
+        let unit = if matches!(self.key, ValueKey::Quota(..)) { 1000 } else { 1 };
+        let value = value.map(|value| value * unit);
         *(if side == Source { &mut self.source } else { &mut self.target }) = value;
         match &self.key {
             ValueKey::Quota(entity, name) => {
