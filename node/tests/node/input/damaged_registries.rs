@@ -68,3 +68,17 @@ fn a_promotion_names_the_subjects_that_the_source_has_frozen() {
             .contains("read-only at the source, and here too: orders-value.")
     );
 }
+
+#[test]
+fn a_merge_after_the_promotion_revives_no_permanently_deleted_version() {
+    let (source, target) = mirrored_pair();
+    register(&source, "common", "\"long\"");
+    register(&source, "common", "\"float\"");
+    target.run("mirror promote old").ok();
+    target.run("schema delete common 3").ok();
+    target.run("schema delete common 3 --permanent").ok();
+    let merged = target.run(&format!("schema import --from {} --merge", url(&source)));
+    assert!(merged.ok().contains("version 3 of common was permanently deleted here"), "{}", merged.err);
+    let export: serde_json::Value = serde_json::from_str(target.run("schema export").ok()).unwrap();
+    assert_eq!(export["subjects"]["common"]["versions"][2]["deleted"], true);
+}

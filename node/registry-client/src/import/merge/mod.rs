@@ -11,7 +11,7 @@ use super::gap::Gaps;
 use super::pass::{Effect, Pass};
 use super::{Changes, Contents};
 use crate::{Registry, RegistryError};
-use placement::Placement;
+use placement::{Placement, VersionKey};
 use std::collections::BTreeMap;
 
 /// A checked plan that adds every schema id of a source to its subject, and preserves what the target has.
@@ -40,6 +40,7 @@ impl Merge {
         }
         let with_aliases = Contents::read_target(&target, source, &present).await?;
         present.subjects.extend(with_aliases.subjects);
+        let (source, purged) = &with_purged_versions_deleted(&target, source, &present).await?;
         let placement = Placement::of(source, &present)?;
         let preview = Pass::new(&target, &placement.merged, &present, Effect::Preview)
             .execute(placement.plan(&present), &mut Gaps::default(), &|_, _| {})
@@ -47,7 +48,10 @@ impl Merge {
         if !preview.failed.is_empty() {
             return Err(refusal(&preview.failed));
         }
-        let differences = notes::differences(source, &placement);
+        let mut differences = notes::differences(source, &placement);
+        differences.extend(purged.iter().map(|(name, number)| {
+            format!("version {number} of {name} was permanently deleted here, so it returns only as a soft-deleted version")
+        }));
         let is_new = |name: &&String| present.subjects.get(*name).is_none_or(|it| it.versions.is_empty());
         let new_subjects = source.subjects.keys().filter(is_new).cloned().collect();
         Ok(Self { target, present, placement, preview, differences, new_subjects })
@@ -59,6 +63,30 @@ impl Merge {
             .execute(self.placement.plan(&self.present), &mut Gaps::default(), &|_, _| {})
             .await
     }
+}
+
+/// Returns `source` with the versions soft-deleted that `target` has permanently deleted from its remaining subjects, and
+/// those versions. Their ids must resolve, but none may become the latest version again.
+async fn with_purged_versions_deleted(
+    target: &Registry,
+    source: &Contents,
+    present: &Contents,
+) -> Result<(Contents, Vec<VersionKey>), RegistryError> {
+    let mut source = source.clone();
+    let mut purged = Vec::new();
+    for (name, subject) in &mut source.subjects {
+        let Some(local) = present.subjects.get(name).filter(|it| !it.versions.is_empty()) else { continue };
+        for version in
+            subject.versions.iter_mut().filter(|it| !it.deleted && local.version(it.version).is_none())
+        {
+            let usage = target.usage(name, version.id).await?;
+            if usage.is_id_retired && usage.purged_versions.contains(&version.version) {
+                version.deleted = true;
+                purged.push((name.clone(), version.version));
+            }
+        }
+    }
+    Ok((source, purged))
 }
 
 fn refusal(failed: &BTreeMap<String, String>) -> RegistryError {
