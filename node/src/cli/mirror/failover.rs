@@ -11,15 +11,21 @@ use highwater_command_support::output;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::MirrorFinding;
-use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest};
+use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{
     CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionStatus, TopicStatus,
 };
 use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_operations::mirrors::promoted_end;
 use serde::Serialize;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
+/// The longest that a last copy from the source delays a failover.
+const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STALE_WHILE_PAUSED: &str = "The mirror was paused, so its ACLs, settings and offsets date from the pause. Grants that \
     the source has revoked since are still in force here: check `highwater acl list`.";
 
@@ -82,12 +88,17 @@ struct Aborted {
     first_offset: i64,
 }
 
-/// Makes the topics writable at once, and reports the missing records.
+/// Makes the topics writable without waiting for a lost source, and reports the missing records.
 pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
     if args.dry_run.is_set() {
         return dry_run::run(&args.connect, "failover", scope, DryRunRequest::Failover, output);
     }
+    // This has its own connection, so that an abandoned comparison cannot delay the failover's requests. Those report
+    // any error that also prevents the failover.
+    drop(args.connect.run(|client| async move {
+        timeout(LAST_COPY_TIMEOUT, copy_once_more(&client, scope)).await.unwrap_or(Ok(()))
+    }));
     let command = &MirrorControlRequest::Failover(scope.clone());
     let (before, reply) = args.connect.run(|client| async move {
         let before = controller::status(&client, "failover", scope).await?;
@@ -115,6 +126,30 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())?;
     findings::check_has_topics(&status.name, status.topics.len(), &before.findings())
+}
+
+/// Has the mirror copy the latest topics, partitions, ACLs, offsets and schemas, unless its source is known to be lost.
+/// Waits for the partitions that this adds, which would otherwise fail over before their first fetch.
+async fn copy_once_more(client: &Client, scope: &MirrorScope) -> Result<(), CliError> {
+    let whole_mirror = &MirrorScope { mirror: scope.mirror.clone(), topics: Vec::new() };
+    let before = controller::status(client, "failover", whole_mirror).await?;
+    if before.sync_failure.is_some() || before.mirror.is_paused || before.copies().is_empty() {
+        return Ok(());
+    }
+    let partition_count =
+        |name: &str| before.topics.iter().find(|it| it.name == name).map_or(0, |it| it.partitions.len());
+    let has_caught_up =
+        |it: &PartitionStatus| it.report.as_ref().is_some_and(|report| report.caught_up_at.is_some());
+    let mut status = controller::compared(client, "failover", whole_mirror).await?;
+    loop {
+        let copies = status.topics.iter().filter(|it| !it.phase.is_writable() && scope.includes(&it.name));
+        let mut added = copies.flat_map(|topic| topic.partitions.iter().skip(partition_count(&topic.name)));
+        if added.all(has_caught_up) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+        status = controller::status(client, "failover", whole_mirror).await?;
+    }
 }
 
 /// Names the records that the copy had, but has lost. `Loss` counts only those that it never received.

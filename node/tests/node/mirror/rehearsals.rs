@@ -309,3 +309,13 @@ fn waiting_for_a_paused_mirror_fails_if_a_topic_has_no_copy() {
         new.run_ok("mirror status old --wait");
     });
 }
+
+#[test]
+fn a_failover_from_a_reachable_source_includes_what_has_changed_since_the_last_round() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --partitions 1");
+        new.run_ok(&format!("mirror create old --from {} --interval 1h --wait", old.address));
+        old.run_ok("topic create refunds --partitions 1");
+        new.assert_output("mirror failover old", 0, "failed over: orders, refunds");
+    });
+}
