@@ -169,6 +169,17 @@ pub struct TopicStatus {
     pub partitions: Vec<PartitionStatus>,
 }
 
+impl TopicStatus {
+    /// Whether the topic has got more partitions since it became writable.
+    pub const fn has_added_partitions(&self) -> bool {
+        match &self.phase {
+            MirrorPhase::Promoted(ends) => self.partitions.len() > ends.len(),
+            MirrorPhase::FailedOver(ends) => self.partitions.len() > ends.len(),
+            MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => false,
+        }
+    }
+}
+
 /// The status of one partition of a mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionStatus {

@@ -59,6 +59,8 @@ pub(in crate::cli) struct MirrorLosses {
     placeholders: Vec<String>,
     /// The writable topics that a mirror copies again as soon as they are deleted.
     recopied: SortedSet<String>,
+    /// The topics that have got more partitions since they became writable, each with its current count.
+    grown: Vec<(String, usize)>,
 }
 
 impl MirrorLosses {
@@ -136,6 +138,8 @@ impl MirrorLosses {
             self.discarded_writes.extend(discarded_writes_reason(&partitions));
         }
         self.produced.extend(partitions);
+        let grown = status.topics.iter().filter(|it| it.has_added_partitions());
+        self.grown.extend(grown.map(|it| (it.name.clone(), it.partitions.len())));
     }
 
     /// Refuses a deletion that needs `--force` or `--discard-produced`.
@@ -176,6 +180,7 @@ impl MirrorLosses {
             .into_iter()
             .chain(self.produced.iter().filter_map(WritablePartition::describe_copied))
             .chain(produced_warning(&self.produced))
+            .chain(self.grown.iter().filter(|(topic, _)| deleted.contains(topic)).map(partitions_warning))
             .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .chain(recopy_warning(&self.recopied))
@@ -273,6 +278,13 @@ async fn uncompared_topics_reason(client: &Client, migrated: &PromotionPoints) -
             Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_all)).join("\n      ")
         )
     })
+}
+
+fn partitions_warning((topic, count): &(String, usize)) -> String {
+    format!(
+        "a new copy of {topic} has only the source's partitions; after its promotion, `highwater topic alter {topic} \
+         --partitions {count}` restores the count"
+    )
 }
 
 fn recopy_warning(topics: &SortedSet<String>) -> Option<String> {

@@ -357,6 +357,8 @@ fn records_produced_since_the_promotion_are_deleted_only_on_request() {
         new.assert_output("topic delete orders", 1, "These records were produced here");
         new.run_ok("mirror create old --exclude-topics orders");
         new.assert_output("topic delete orders", 1, "--discard-produced deletes them");
-        new.assert_output("topic delete orders --discard-produced", 0, "offsets 10 to 12");
+        new.run_ok("topic alter orders --partitions 3");
+        let output = new.assert_output("topic delete orders --discard-produced", 0, "offsets 10 to 12");
+        assert!(output.contains("topic alter orders --partitions 3"), "{output}");
     });
 }
