@@ -78,7 +78,8 @@ fn a_merge_after_the_promotion_revives_no_permanently_deleted_version() {
     target.run("schema delete common 3").ok();
     target.run("schema delete common 3 --permanent").ok();
     let merged = target.run(&format!("schema import --from {} --merge", url(&source)));
-    assert!(merged.ok().contains("version 3 of common was permanently deleted here"), "{}", merged.err);
+    merged.ok();
+    assert!(merged.err.contains("version 3 of common was permanently deleted here"), "{}", merged.err);
     let export: serde_json::Value = serde_json::from_str(target.run("schema export").ok()).unwrap();
     assert_eq!(export["subjects"]["common"]["versions"][2]["deleted"], true);
 }

@@ -80,7 +80,9 @@ async fn with_purged_versions_deleted(
             subject.versions.iter_mut().filter(|it| !it.deleted && local.version(it.version).is_none())
         {
             let usage = target.usage(name, version.id).await?;
-            if usage.is_id_retired && usage.purged_versions.contains(&version.version) {
+            // A permanent deletion retires the id, unless another version still uses it.
+            let had_retired_id = usage.is_id_retired && version.version <= usage.max_version;
+            if had_retired_id || usage.purged_versions.contains(&version.version) {
                 version.deleted = true;
                 purged.push((name.clone(), version.version));
             }
