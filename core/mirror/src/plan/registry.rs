@@ -20,6 +20,22 @@ fn registry_record(cluster_id: &str, registry_id: &str, is_present: bool) -> Rec
     source_record(SourceRecord::Rule(cluster_id.to_owned(), rule, is_present))
 }
 
+/// Plans to remember a source's first registry. Fails with the known registries if `registry_id` is another one.
+fn remember_registry<'a>(
+    image: &'a MetadataImage,
+    source_id: &'a str,
+    registry_id: &str,
+) -> Result<Vec<Record>, Vec<&'a str>> {
+    let known = known_registries(image, source_id);
+    if known.contains(&registry_id) {
+        return Ok(Vec::new());
+    }
+    if !known.is_empty() {
+        return Err(known);
+    }
+    Ok(Vec::from_iter(image.supports_redundancy().then(|| registry_record(source_id, registry_id, true))))
+}
+
 /// Plans to remember the registry of the `requested` definition. `registry_id` is the Kafka cluster that the registry
 /// reports, if any. Rejects a new URL that leads to another registry than earlier mirrors of the source have copied.
 pub fn record_registry(
@@ -29,31 +45,26 @@ pub fn record_registry(
     registry_id: Option<&str>,
 ) -> MirrorPlanResult {
     let source_id = &requested.cluster_id;
-    let known = known_registries(image, source_id);
-    let unknown_id = registry_id.filter(|id| !known.contains(id));
+    // A running mirror checks its own URL, and its other options must remain changeable.
+    let is_new_url = image.mirrors().get(name).is_none_or(|it| it.schemas_url != requested.schemas_url);
+    let unknown_id = registry_id.filter(|id| is_new_url && !known_registries(image, source_id).contains(id));
     let Some((url, registry_id)) = requested.schemas_url.as_ref().zip(unknown_id) else {
         return Ok((Vec::new(), Vec::new()));
     };
-    let is_new_url = image.mirrors().get(name).is_none_or(|it| it.schemas_url != requested.schemas_url);
-    if !is_new_url {
-        // The running mirror checks its own URL, and its other options must remain changeable.
-        return Ok((Vec::new(), Vec::new()));
-    }
-    if !known.is_empty() {
-        return Err(MirrorRejection::invalid(format!(
+    let records = remember_registry(image, source_id, registry_id).map_err(|known| {
+        MirrorRejection::invalid(format!(
             "Nothing is changed, because {url} is the schema registry of the cluster {registry_id}, and this source's \
              schemas have so far come from the registry of the cluster {}. Copying another registry takes its schema \
              ids permanently. Correct --schemas. If the URL is right, run `highwater mirror forget {source_id} \
              --registry --execute`, and repeat this command.",
             format_name_list(&known)
-        )));
-    }
-    let records = image.supports_redundancy().then(|| registry_record(source_id, registry_id, true));
+        ))
+    })?;
     // Several clusters may share one registry, so this is no error.
     let note = (registry_id != source_id).then(|| {
         format!("{url} is the schema registry of the cluster {registry_id}, and the source is the cluster {source_id}.")
     });
-    Ok((Vec::from_iter(records), Vec::from_iter(note)))
+    Ok((records, Vec::from_iter(note)))
 }
 
 /// Plans to remember the registry that a running `mirror` is about to copy. Rejects one that has replaced the registry
@@ -64,16 +75,14 @@ pub fn confirm_registry(
     registry_id: Option<&str>,
 ) -> Result<Vec<Record>, MirrorRejection> {
     let source_id = &mirror.cluster_id;
-    let known = known_registries(image, source_id);
-    let Some(registry_id) = registry_id.filter(|id| !known.contains(id)) else { return Ok(Vec::new()) };
-    if !known.is_empty() {
-        return Err(MirrorRejection::invalid(format!(
+    let Some(registry_id) = registry_id else { return Ok(Vec::new()) };
+    remember_registry(image, source_id, registry_id).map_err(|known| {
+        MirrorRejection::invalid(format!(
             "the URL now leads to the registry of the cluster {registry_id} instead of {}. If that is intended, run \
              `highwater mirror forget {source_id} --registry --execute`",
             format_name_list(&known)
-        )));
-    }
-    Ok(Vec::from_iter(image.supports_redundancy().then(|| registry_record(source_id, registry_id, true))))
+        ))
+    })
 }
 
 /// Plans `mirror forget --registry`, after which a mirror of the source may copy any registry.
