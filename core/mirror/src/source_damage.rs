@@ -8,7 +8,7 @@ use crate::plan::{format_name_list, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::status::{MirrorStop, PartitionReports};
 use highwater_core::ids::{TopicId, TopicPartition};
-use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, Topic};
+use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SourceRecord, Topic};
 use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
@@ -67,12 +67,13 @@ impl SourceDamage {
     /// whereas an old disk also brings revoked grants back.
     pub(crate) fn may_have_caused(&self, record: &Record) -> bool {
         let is_removal = match record {
-            Record::Security(SecurityRecord::Acl(_, is_present))
-            | Record::Mirror(MirrorRecord::Rule(
-                _,
-                CopiedRule::Value(..) | CopiedRule::Quota(..),
-                is_present,
-            )) => !is_present,
+            Record::Security(SecurityRecord::Acl(_, is_present)) => !is_present,
+            Record::Mirror(MirrorRecord::Rule(_, rule, is_present)) if is_value(rule) => !is_present,
+            // The entry of a value that a deleted mirror has copied is in the source's history.
+            Record::Mirror(MirrorRecord::Source(entry)) => match &**entry {
+                SourceRecord::Rule(_, rule, is_present) if is_value(rule) => !is_present,
+                _ => return false,
+            },
             _ => return false,
         };
         !self.rewound_topics.is_empty() || (self.has_lost_all_topics && is_removal)
@@ -92,6 +93,11 @@ impl SourceDamage {
             format_name_list(&Vec::from_iter(topics))
         )
     }
+}
+
+/// Whether `rule` records a copied quota or group setting.
+const fn is_value(rule: &CopiedRule) -> bool {
+    matches!(rule, CopiedRule::Value(..) | CopiedRule::Quota(..))
 }
 
 /// Returns the copies that have diverged in any mirror of the same source.

@@ -115,3 +115,18 @@ fn a_returned_source_grants_no_access_to_failed_over_topics() {
         new.until("acl list", "eve");
     });
 }
+
+#[test]
+fn a_source_without_any_copied_topic_removes_no_inherited_setting() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("group reset-offsets billing --topic orders --to-earliest --execute");
+        old.run_ok("group alter billing --config consumer.session.timeout.ms=50000");
+        create_standby(old, new);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        create_standby(old, new);
+        old.run_ok("topic delete orders");
+        old.run_ok("group alter billing --unset consumer.session.timeout.ms");
+        new.assert_output("mirror verify old", 1, "The source has none of the copied topics (orders)");
+    });
+}
