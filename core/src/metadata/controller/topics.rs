@@ -241,8 +241,16 @@ impl Controller {
         if let Err(error) = topic_name::validate(name) {
             return invalid(error.to_string());
         }
-        if self.latest.topic(name).is_some() {
-            let message = format!("A topic named '{name}' already exists.");
+        if let Some(topic) = self.latest.topic(name) {
+            let mut message = format!("A topic named '{name}' already exists.");
+            // A client that has just deleted the topic cannot know that a mirror has copied it again.
+            if let Some(copy) = self.latest.mirrors().topic(topic.id).filter(|it| !it.phase.is_writable()) {
+                message += &format!(
+                    " It is a read-only copy, which the mirror {mirror} makes again after each deletion. To free the \
+                     name, run `highwater mirror create {mirror} --exclude-topics {name}`, and then delete the topic.",
+                    mirror = copy.mirror
+                );
+            }
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
         }
         if let Some(other) = self.latest.colliding_topic(name) {

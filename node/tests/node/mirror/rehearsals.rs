@@ -44,6 +44,7 @@ fn a_deletion_names_the_topics_that_a_mirror_copies_again() {
         new.run_ok("mirror create old --wait");
         let topics = new.run_ok("topic list");
         assert!(topics.contains("orders") && !topics.contains("prices"), "{topics}");
+        new.assert_output("topic create orders", 1, "mirror create old --exclude-topics orders");
     });
 }
 
