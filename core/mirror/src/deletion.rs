@@ -91,6 +91,8 @@ pub struct TargetOnlyOffsets {
     pub copied: Vec<Range<Offset>>,
     /// The offsets that producers have written to the target.
     pub produced: Option<Range<Offset>>,
+    /// Whether the log still has the first record that was produced to the target.
+    pub has_first_produced: bool,
 }
 
 type TopicsByGroup = SortedMap<String, SortedSet<String>>;
@@ -222,7 +224,8 @@ impl DeletionImpact {
         let mut copied = vec![log.start..retained.start.min(end), retained.end.max(log.start)..end];
         copied.retain(|range| !range.is_empty());
         let produced = end.max(log.start)..log.end;
-        TargetOnlyOffsets { copied, produced: (!produced.is_empty()).then_some(produced) }
+        let has_first_produced = log.contains(&copied_end);
+        TargetOnlyOffsets { copied, produced: (!produced.is_empty()).then_some(produced), has_first_produced }
     }
 
     /// Returns the writable topics of `status` that one of `mirrors` would replace with a read-only copy. Their deletion

@@ -111,8 +111,21 @@ impl MirrorLosses {
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
             losses.only_copies.extend(impact.only_copies);
         }
-        losses.refusals.extend(uncompared_topics_reason(client, &losses.migrated).await);
+        let nothing_confirmed = DeletionImpact::default();
+        losses.add_uncompared(
+            &writable_partitions(client, &losses.migrated.statuses(), &nothing_confirmed).await,
+        );
         Ok(losses)
+    }
+
+    /// Protects the `partitions` of migrated topics that no mirror compares with their source, until retention has
+    /// passed the point at which they became writable. Afterwards, they are ordinary topics.
+    fn add_uncompared(&mut self, partitions: &[WritablePartition]) {
+        if partitions.iter().any(WritablePartition::has_unconfirmed_copies) {
+            self.refusals.push(uncompared_topics_reason(partitions));
+        } else if partitions.iter().any(WritablePartition::has_first_produced) {
+            self.discarded_writes.extend(discarded_writes_reason(partitions));
+        }
     }
 
     fn add_writable(
@@ -265,19 +278,14 @@ fn discarded_writes_reason(partitions: &[WritablePartition]) -> Option<String> {
     })
 }
 
-/// Explains a refusal to delete migrated topics that no mirror compares with their source. The refusal lasts while they
-/// have copied records. Afterwards, they are ordinary topics.
-async fn uncompared_topics_reason(client: &Client, migrated: &PromotionPoints) -> Option<String> {
-    let nothing_confirmed = DeletionImpact::default();
-    let partitions = writable_partitions(client, &migrated.statuses(), &nothing_confirmed).await;
-    partitions.iter().any(WritablePartition::has_unconfirmed_copies).then(|| {
-        format!(
-            "These records are in topics that a deleted mirror has copied, and no mirror confirms that the source has them:\n      {}\n    \
-             `highwater consume` saves them. For a rollback, create the mirror again without --wait, so that this \
-             command can compare them with the source.",
-            Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_all)).join("\n      ")
-        )
-    })
+/// Explains a refusal to delete migrated topics that have copied records, and that no mirror compares with their source.
+fn uncompared_topics_reason(partitions: &[WritablePartition]) -> String {
+    format!(
+        "These records are in topics that a deleted mirror has copied, and no mirror confirms that the source has them:\n      {}\n    \
+         `highwater consume` saves them. For a rollback, create the mirror again without --wait, so that this \
+         command can compare them with the source.",
+        Vec::from_iter(partitions.iter().filter_map(WritablePartition::describe_all)).join("\n      ")
+    )
 }
 
 fn partitions_warning((topic, count): &(String, usize)) -> String {

@@ -26,6 +26,11 @@ impl WritablePartition {
         !self.target_only.copied.is_empty()
     }
 
+    /// Whether the partition still has the first record that was produced to the target.
+    pub(super) const fn has_first_produced(&self) -> bool {
+        self.target_only.has_first_produced
+    }
+
     /// Lists the copied offsets that the source has not confirmed.
     pub(super) fn describe_copied(&self) -> Option<String> {
         self.describe(self.target_only.copied.iter())

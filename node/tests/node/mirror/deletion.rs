@@ -186,7 +186,8 @@ fn replacing_a_former_copy_with_one_of_another_source_needs_force() {
         new.mirror(&other);
         other.run_ok("topic create orders --partitions 1");
         new.assert_output("mirror verify old", 1, "exists here already");
-        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9");
+        let refusal = new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9");
+        assert!(refusal.contains("The source lacks these records or has not confirmed them"), "{refusal}");
     });
 }
 
@@ -342,8 +343,22 @@ fn a_failed_over_topic_needs_force_without_its_mirror_while_it_has_copied_record
         new.run_ok(&format!("mirror create old --from {}", old.address));
         new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 3 and 10 to 11");
         new.run_ok("mirror delete old");
-        new.run_ok("topic trim orders --before-offset 10 --execute");
+        new.run_ok("topic trim orders --before-offset 11 --execute");
         new.run_ok("topic delete orders");
+    });
+}
+
+#[test]
+fn a_topic_that_was_empty_at_its_promotion_is_protected_without_its_mirror() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create failures unused --partitions 1");
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        new.produce("failures", 0..3);
+        new.assert_output("topic delete failures", 1, "failures partition 0: offsets 0 to 2");
+        new.run_ok("topic delete failures --discard-produced");
+        new.run_ok("topic delete unused");
     });
 }
 
