@@ -8,6 +8,7 @@ use crate::status::MirrorStatus;
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, is_internal, validate_topic_name};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
+use highwater_core::sorted::SortedSet;
 
 /// The pattern of a mirror that was created without `--topics` or `--groups`.
 pub const SELECT_ALL: &str = ".*";
@@ -45,6 +46,8 @@ pub struct MirrorSelection {
     /// The topics that the topic pattern names literally. The mirror queries them by name, because the source
     /// lists only the topics that the mirror's user may describe.
     pub named_topics: Vec<String>,
+    /// The groups that the group pattern names literally.
+    named_groups: Vec<String>,
     /// Whether the mirror copies ACLs and quotas.
     pub copy_acls_and_quotas: bool,
     /// Whether the mirror copies a schema registry.
@@ -83,13 +86,16 @@ impl MirrorSelection {
             |character: &char| character.is_ascii_alphanumeric() || matches!(character, '_' | '-');
         let literal_prefixes =
             alternatives().map(|alternative| String::from_iter(alternative.chars().take_while(is_literal)));
+        let groups = compile_pattern("groups", &mirror.groups)?;
+        let group_names = mirror.groups.split('|').map(|alternative| alternative.replace("\\.", "."));
         Ok(Self {
+            named_groups: group_names.filter(|id| !id.contains('*') && groups.matches(id)).collect(),
             named_topics: alternatives()
                 .filter(|name| validate_topic_name(name).is_ok() && topics.matches(name))
                 .collect(),
             literal_prefixes: literal_prefixes.filter(|prefix| !prefix.is_empty()).collect(),
             topics,
-            groups: compile_pattern("groups", &mirror.groups)?,
+            groups,
             excluded_topics: optional("excluded topics", &options.excluded_topics)?,
             excluded_groups: optional("excluded groups", &options.excluded_groups)?,
             excluded_acls: optional("excluded ACLs", &options.excluded_acls)?,
@@ -175,6 +181,13 @@ impl MirrorSelection {
     /// operator has not excluded it explicitly.
     pub fn is_group_unmatched(&self, id: &str) -> bool {
         !self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
+    }
+
+    /// Whether `--groups` may have a typing error, given the `selected` groups that the source has: the pattern matches
+    /// none, or names one that is missing.
+    pub(crate) fn may_have_mistyped_group(&self, selected: &SortedSet<String>) -> bool {
+        selected.is_empty()
+            || self.named_groups.iter().any(|id| self.is_group_selected(id) && !selected.contains(id))
     }
 
     /// Returns the selected topics that `acl` suggests and `--topics` does not name, each as a name to request from the

@@ -175,7 +175,8 @@ pub(crate) async fn sync_offsets(
     }
     let has_unselected_groups =
         read.has_unselected_groups() || known.iter().any(|(id, _)| selection.is_group_unmatched(id));
-    let should_check_unmatched = has_unselected_groups && target.should_check_unmatched(selection);
+    let should_check_unmatched =
+        has_unselected_groups && target.should_check_unmatched(selection, &source_ids);
     compared.findings.extend(read.findings);
     compared.unsettled_groups.extend(
         following_groups(readable_groups, selection)

@@ -1,7 +1,8 @@
 //! Checks the source's groups that match neither `--groups` nor `--exclude-groups`.
 //!
 //! A source's first selection states which groups of its topics move. In a later one, `--groups` may have been chosen
-//! for another stage, so a group that would start at the wrong offsets needs a decision.
+//! for another stage, so a group that would start at the wrong offsets needs a decision. The same applies if `--groups`
+//! may be mistyped.
 
 use super::{SourceGroup, TargetOffsets};
 use crate::decision::Decision;
@@ -9,6 +10,7 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::plan::format_name_list;
 use crate::selection::MirrorSelection;
 use highwater_core::metadata::CopiedRule;
+use highwater_core::sorted::SortedSet;
 use highwater_core::text::shell_quote;
 
 impl TargetOffsets<'_> {
@@ -26,13 +28,15 @@ impl TargetOffsets<'_> {
     }
 
     /// Whether the caller must read the source's unmatched groups for [`Self::unmatched_findings`].
-    pub fn should_check_unmatched(&self, selection: &MirrorSelection) -> bool {
+    /// `selected` has the ids of the source's groups that `selection` includes.
+    pub fn should_check_unmatched(&self, selection: &MirrorSelection, selected: &SortedSet<String>) -> bool {
         let mirrors = self.image.mirrors();
         // Below level 8, only copied offsets reveal an earlier selection.
         let is_later_selection =
             mirrors.rules_of(self.mirror).any(|rule| *rule == CopiedRule::LaterSelection)
                 || !self.deselected_groups(selection).is_empty();
-        is_later_selection && mirrors.topics_of(self.mirror).any(|(_, copy)| !copy.phase.is_writable())
+        let has_copy = mirrors.topics_of(self.mirror).any(|(_, copy)| !copy.phase.is_writable());
+        has_copy && (is_later_selection || selection.may_have_mistyped_group(selected))
     }
 
     /// Asks for a decision about each of the unmatched `groups` that has other offsets in a copy than at the source,

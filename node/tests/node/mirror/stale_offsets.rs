@@ -31,6 +31,7 @@ fn an_unmatched_group_needs_a_decision_after_a_rollback() {
 fn an_unmatched_group_needs_no_decision_in_the_first_selection_or_once_excluded() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
+        old.run_ok("group reset-offsets shipping --topic orders --to-offset 0 --execute");
         start_stage(old, new, "orders --groups shipping");
         new.run_ok("mirror promote old");
         start_stage(old, new, "refunds");
@@ -260,6 +261,7 @@ fn deleted_offsets_in_a_promoted_topic_do_not_return_silently() {
 fn a_rollback_does_not_guess_the_source_offsets_of_a_group_that_was_left_out() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 8);
+        old.run_ok("group reset-offsets shipping --topic orders --to-offset 0 --execute");
         start_stage(old, new, "orders --groups shipping");
         new.run_ok("mirror promote old");
         commit(new, 3);

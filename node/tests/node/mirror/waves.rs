@@ -329,3 +329,19 @@ fn a_retry_with_the_same_mirror_explains_the_rollback_and_reserves_the_name() {
         new.until("topic list", "orders");
     });
 }
+
+#[test]
+fn a_mistyped_group_makes_the_unmatched_groups_need_a_decision() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        old.run_ok("group reset-offsets shipping --topic orders --to-offset 4 --execute");
+        for (name, groups) in [("listed", "biling,shipping"), ("prefixed", "biling*")] {
+            let target = start_broker();
+            let target = Operator::at(target.address());
+            target.run_ok(&format!("mirror create {name} --from {} --groups {groups} --wait", old.address));
+            target.assert_output(&format!("mirror promote {name}"), 1, "does not match the group billing");
+        }
+        new.run_ok(&format!("mirror create old --from {} --groups shipping --wait", old.address));
+        new.run_ok("mirror promote old");
+    });
+}
