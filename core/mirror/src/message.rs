@@ -215,6 +215,17 @@ pub enum DryRunRequest {
     MovedConsumers(String, Box<Mirror>, Box<MirrorOptions>, Vec<String>),
     /// Lists the exclusions of other mirrors that withhold grants which match the pattern of an ended exclusion.
     RemainingExclusions(String, Box<Mirror>, Box<MirrorOptions>, String),
+    /// Lists what a new mirror would copy although the deleted mirror whose attempt it repeats has left it out.
+    DroppedRestrictions(String, Box<Mirror>, Box<MirrorOptions>, LiftedRestrictions),
+}
+
+/// The restrictions of an earlier attempt that the operator lifts explicitly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiftedRestrictions {
+    /// Whether the command has `--acls`.
+    pub no_acls: bool,
+    /// Whether the command has `--no-exclusions`.
+    pub excluded_topics: bool,
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source

@@ -6,6 +6,7 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::MetadataImage;
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorRejection, MirrorScope};
 use highwater_mirror::plan::{self, format_name_list};
+use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, PartitionReport};
 use std::sync::Arc;
 
@@ -28,6 +29,12 @@ impl MirrorService {
             DryRunRequest::RemainingExclusions(name, mut mirror, options, ended) => {
                 let prepared = self.prepare_definition(&image, &name, &mut mirror, &options).await?;
                 plan::remaining_exclusions(&self.host.image(), &name, &prepared.catalog, &ended)
+            }
+            DryRunRequest::DroppedRestrictions(..) if !plan::has_former_restrictions(&image) => Vec::new(),
+            DryRunRequest::DroppedRestrictions(name, mut mirror, options, lifted) => {
+                let prepared = self.prepare_definition(&image, &name, &mut mirror, &options).await?;
+                let selection = MirrorSelection::compile(&mirror, &options)?;
+                plan::dropped_restrictions(&image, &selection, &prepared.catalog, lifted)
             }
             DryRunRequest::Pause(scope) => {
                 [vec![headline(&image, &scope, "pause")?], plan::pause(&image, &scope)?.1].concat()

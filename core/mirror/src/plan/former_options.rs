@@ -1,12 +1,16 @@
-//! Remembers the protective options of deleted mirrors, and warns a later mirror that lacks them. An operator who repeats
+//! Remembers the protective options of deleted mirrors, and reports a later mirror that lacks them. An operator who repeats
 //! an attempt may have forgotten a flag, but may also have dropped it on purpose, so no mirror inherits one.
 
 use super::acl_stages::compile_exclusion;
 use super::follow::SyncDraft;
-use super::mirrored_topics;
-use crate::decision::Decision;
+use super::format_name_list;
+use crate::awaited_copies::awaited_copies;
+use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::message::LiftedRestrictions;
+use crate::selection::MirrorSelection;
 use highwater_core::metadata::{CopiedRule, MetadataImage};
+use highwater_core::text::shell_quote;
 
 /// Returns the history's entries for the options of the mirror `name`, which is about to be deleted.
 pub(super) fn option_markers(image: &MetadataImage, name: &str) -> Vec<CopiedRule> {
@@ -30,16 +34,68 @@ pub(super) const fn is_option_marker(rule: &CopiedRule) -> bool {
     )
 }
 
+/// Whether [`dropped_restrictions`] can find anything for any source. If not, the caller need not read the source.
+pub fn has_former_restrictions(image: &MetadataImage) -> bool {
+    let history = image.mirrors().history();
+    let mut rules = history.cluster_ids().into_iter().flat_map(|id| history.rules_of(id));
+    rules.any(|rule| matches!(rule, CopiedRule::NoAcls | CopiedRule::ExcludedTopics(_)))
+}
+
+/// Describes what a new mirror with `selection` would copy from `catalog`, although the attempt that it repeats has left
+/// it out. Copied grants and records are accessible at once, so the operator must choose before the mirror exists.
+pub fn dropped_restrictions(
+    image: &MetadataImage,
+    selection: &MirrorSelection,
+    catalog: &SourceCatalog,
+    lifted: LiftedRestrictions,
+) -> Vec<String> {
+    // A later stage is meant to differ from the earlier ones.
+    if awaited_copies(image, &catalog.cluster_id, selection).is_empty() {
+        return Vec::new();
+    }
+    let mut lines = Vec::new();
+    for rule in image.mirrors().history().rules_of(&catalog.cluster_id) {
+        match rule {
+            CopiedRule::NoAcls if selection.copy_acls_and_quotas && !lifted.no_acls => lines.push(
+                "It had --no-acls. Repeat that flag, or add --acls to copy the source's ACLs and quotas."
+                    .to_owned(),
+            ),
+            CopiedRule::ExcludedTopics(pattern) if !lifted.excluded_topics => {
+                lines.extend(formerly_excluded_topics(image, selection, catalog, pattern));
+            }
+            _ => {}
+        }
+    }
+    lines
+}
+
+/// Describes the topics that match the `pattern` of a deleted mirror's `--exclude-topics`, and that `selection` would copy
+/// without naming them.
+fn formerly_excluded_topics(
+    image: &MetadataImage,
+    selection: &MirrorSelection,
+    catalog: &SourceCatalog,
+    pattern: &str,
+) -> Option<String> {
+    let exclusion = compile_exclusion(pattern)?;
+    let is_added_implicitly = |name: &&String| {
+        exclusion.matches(name) && image.topic(name).is_none() && !selection.named_topics.contains(name)
+    };
+    let topics = Vec::from_iter(catalog.topics.iter().map(|topic| &topic.name).filter(is_added_implicitly));
+    (!topics.is_empty()).then(|| {
+        format!(
+            "It excluded {}. Repeat --exclude-topics {}, or add --no-exclusions to copy those topics.",
+            format_name_list(&topics),
+            shell_quote(pattern)
+        )
+    })
+}
+
 impl SyncDraft<'_> {
-    /// Reports each protective option that a deleted mirror of the source had, and that this one lacks.
+    /// Reports the options that a deleted mirror of the source had, and that an operator can still add to this one.
     pub(super) fn report_former_options(&mut self) {
         self.report_former_standby();
         self.report_former_keep_longer();
-        // A later stage is meant to differ from the earlier ones.
-        if self.copied_rules.contains(&CopiedRule::RepeatedCopy) {
-            self.report_former_no_acls();
-            self.report_formerly_excluded_topics();
-        }
     }
 
     /// Warns that this mirror lacks the `--standby` of a deleted one, which an operator may have meant to recreate.
@@ -66,35 +122,6 @@ impl SyncDraft<'_> {
                 self.name
             );
             self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
-        }
-    }
-
-    fn report_former_no_acls(&mut self) {
-        if self.mirror.should_copy_rules && self.inherited_rules.contains(&CopiedRule::NoAcls) {
-            let sentence = format!(
-                "An earlier mirror of this source had --no-acls. This one does not, so it copies the source's ACLs and \
-                 quotas. If that is not intended, run `highwater mirror create {} --no-acls`, and remove them.",
-                self.name
-            );
-            let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
-            // A standby cannot accept a decision.
-            let is_standby = self.image().mirrors().is_standby(self.name);
-            self.findings.push(if is_standby { finding } else { finding.needing(Decision::Acls) });
-        }
-    }
-
-    fn report_formerly_excluded_topics(&mut self) {
-        const TEXT: &str = "an earlier mirror of this source excluded it, and this one copies it. If that is not intended, \
-            add it to --exclude-topics, and run `highwater topic delete TOPIC` here.";
-        let exclusions = Vec::from_iter(self.inherited_rules.iter().filter_map(|rule| match rule {
-            CopiedRule::ExcludedTopics(pattern) => compile_exclusion(pattern),
-            _ => None,
-        }));
-        let image = self.image().clone();
-        for (topic, copy) in mirrored_topics(&image, self.name) {
-            if !copy.phase.is_writable() && exclusions.iter().any(|pattern| pattern.matches(&topic.name)) {
-                self.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, TEXT));
-            }
         }
     }
 }

@@ -41,6 +41,7 @@ pub use definition::{
 pub use exclusions::{forget_acl_exclusions, remaining_exclusions};
 pub(crate) use follow::RECORDS_MAX;
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
+pub use former_options::{dropped_restrictions, has_former_restrictions};
 pub(crate) use history::source_record;
 pub use history::{HISTORY_SAVED_PREFIX, forget, history_notes, record_schema_conflicts};
 pub use open_topics::OpenCopies;

@@ -196,6 +196,9 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
             );
             waiting_consumers::check_none_may_wait(&client, query).await?;
         }
+        if is_new {
+            check_no_restriction_dropped(&client, args, &mirror, &options).await?;
+        }
         let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
         let preview_request =
             MirrorControlRequest::DryRun(define(name.clone(), mirror.clone(), Box::new(options.clone())));
@@ -252,6 +255,29 @@ async fn preview(
         check_has_something_to_copy(&notes)?;
     }
     dry_run::print(&args.name, MirrorControlReply::Done(notes), output)
+}
+
+/// Refuses a new mirror that repeats an earlier attempt, and neither repeats nor lifts that attempt's restrictions.
+async fn check_no_restriction_dropped(
+    client: &Client,
+    args: &CreateArgs,
+    mirror: &Mirror,
+    options: &MirrorOptions,
+) -> Result<(), CliError> {
+    let query = DryRunRequest::DroppedRestrictions(
+        args.name.clone(),
+        Box::new(mirror.clone()),
+        Box::new(options.clone()),
+        args.selection.lifted_restrictions(),
+    );
+    let dropped = controller::dry_run_notes(client, query).await?;
+    if dropped.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "no mirror is created, because it would copy more than an earlier mirror of the same topics\n  {}",
+        dropped.join("\n  ")
+    )))
 }
 
 /// Fails if the flags end an exclusion, but another mirror's exclusion still withholds the same grants. The command has

@@ -7,6 +7,7 @@ use highwater_core::config::suggest::nearest;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::sorted::SortedSet;
+use highwater_mirror::message::LiftedRestrictions;
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::{MirrorSelection, SELECT_ALL};
 use highwater_operations::CliError;
@@ -39,7 +40,8 @@ pub(super) struct SelectionArgs {
     /// cluster
     #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
     exclude_settings: Vec<String>,
-    /// Clear all exclusions that you set on the mirror earlier with flags such as --exclude-topics
+    /// Clear all exclusions that you set on the mirror earlier with flags such as --exclude-topics. In a second attempt,
+    /// also copy the topics that the first one excluded
     #[arg(long)]
     no_exclusions: bool,
     /// Enable tiered storage for the copied topics, so that old records do not have to fit on this cluster's disks.
@@ -49,12 +51,17 @@ pub(super) struct SelectionArgs {
     /// Do not copy ACLs and quotas
     #[arg(long)]
     no_acls: bool,
-    /// Resume copying ACLs and quotas, if you stopped copying them with --no-acls
+    /// Resume copying ACLs and quotas, if this mirror or an earlier attempt had --no-acls
     #[arg(long, conflicts_with = "no_acls")]
     acls: bool,
 }
 
 impl SelectionArgs {
+    /// Returns the restrictions of a deleted mirror that these flags lift.
+    pub(super) const fn lifted_restrictions(&self) -> LiftedRestrictions {
+        LiftedRestrictions { no_acls: self.acls, excluded_topics: self.no_exclusions }
+    }
+
     /// Returns a regular expression for the exclusions that these flags and the values of `--end-exclusion` end, if any.
     pub(super) fn ended_exclusions(&self, end_exclusion: &[String]) -> Option<String> {
         if self.no_exclusions {

@@ -242,20 +242,22 @@ fn the_advice_about_an_unchecked_acl_says_what_its_removal_opens_or_blocks() {
 }
 
 #[test]
-fn a_second_attempt_reports_the_restrictions_that_it_has_dropped() {
+fn a_second_attempt_must_repeat_or_lift_the_restrictions_of_the_first() {
     with_pair(start_with_acls, |old, new| {
         create_topics(old);
         start_stage(old, new, "* --no-acls --exclude-topics refunds");
         new.run_ok("mirror delete old --delete-topics --execute");
-        let output = new.mirror(old);
-        for part in [
-            "These ACLs are added here",
-            "had --no-acls",
-            "refunds: an earlier mirror of this source excluded it",
-        ] {
-            assert!(output.contains(part), "{part}: {output}");
-        }
-        new.assert_output("mirror promote old", 1, "had --no-acls");
+        let create = format!("mirror create old --from {} --wait", old.address);
+        let refusal = new.assert_output(&create, 1, "It had --no-acls");
+        assert!(refusal.contains("It excluded refunds. Repeat --exclude-topics refunds"), "{refusal}");
+        new.assert_output(&format!("{create} --acls"), 1, "It excluded refunds");
+        new.assert_output(&format!("{create} --no-exclusions"), 1, "It had --no-acls");
+        assert!(!new.run_ok("acl list").contains("eve"));
+        assert!(!new.run_ok("topic list").contains("refunds"));
+        new.run_ok(&format!("{create} --no-acls --exclude-topics refunds --dry-run"));
+        new.run_ok(&format!("{create} --no-acls --topics orders,refunds --dry-run"));
+        new.assert_output(&format!("{create} --acls --no-exclusions"), 0, "These ACLs are added here");
+        new.run_ok("mirror promote old");
     });
 }
 

@@ -7,14 +7,13 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 const ELLIPSIS: &str = " ... ";
 
 /// Findings that depend on the clusters' random defaults, or on what earlier phases have left in the clusters.
-const ALWAYS_TOLERATED: [&str; 8] = [
+const ALWAYS_TOLERATED: [&str; 7] = [
     "by the default of this cluster",
     "left out by --topics",
     "leaves these groups out",
     "--no-acls leaves out",
     "has saved offsets for the next copy",
     "An earlier mirror of this source had --keep-longer",
-    "An earlier mirror of this source had --no-acls",
     "will open topics that are created later",
 ];
 
