@@ -48,7 +48,7 @@ pub fn withheld_block_notes(image: &MetadataImage, cluster_id: &str) -> Vec<Stri
         let CopiedRule::WithheldBlock(acl) = rule else { return None };
         let (change, command) =
             if acl.permission == Permission::Deny { ("added", "deny") } else { ("removed", "remove") };
-        let is_applied = is_block(acl, image.security().acls.contains(acl));
+        let is_applied = image.security().acls.contains(acl) == (acl.permission == Permission::Deny);
         (!is_applied).then(|| {
             format!("Only the source has {change} this ACL: {acl}. `highwater acl {command}` does so here.")
         })
@@ -76,6 +76,11 @@ impl SyncDraft<'_> {
         let is_applied = |acl: &Acl| is_block(acl, image.security().acls.contains(acl));
         let is_only_at_source = |acl: &Acl| {
             is_block(acl, source_acls.contains(acl) || excluded.contains(acl)) && !is_applied(acl)
+        };
+        let is_withheld_fence = |acl: &Acl| {
+            is_fence(acl)
+                && (source_acls.contains(acl) || excluded.contains(acl))
+                && !image.security().acls.contains(acl)
         };
         let was_withheld = |acl: &Acl| {
             self.inherited_rules
@@ -115,10 +120,15 @@ impl SyncDraft<'_> {
             .filter(|acl| is_only_at_source(acl) && !changing.contains(acl))
             .filter(|acl| acl.permission == Permission::Allow || !self.was_deleted_here(acl))
             .map(|acl| CopiedRule::WithheldBlock(acl.clone()));
-        let added = applied.chain(withheld).filter(|rule| !self.inherited_rules.contains(rule));
+        // A failover asks for no decision about a fence, and must report it even after a restart.
+        let is_standby = image.mirrors().is_standby(self.name);
+        let fences =
+            source_acls.iter().filter(|acl| is_standby && is_withheld_fence(acl) && !changing.contains(acl));
+        let fences = fences.cloned().map(CopiedRule::WithheldBlock);
+        let added = applied.chain(withheld).chain(fences).filter(|rule| !self.inherited_rules.contains(rule));
         // All mirrors of the source share the entries, so one mirror's exclusions must not end any.
         let ended = self.inherited_rules.iter().filter(|rule| match rule {
-            CopiedRule::WithheldBlock(acl) => !is_only_at_source(acl),
+            CopiedRule::WithheldBlock(acl) => !is_only_at_source(acl) && !is_withheld_fence(acl),
             // The entry shows that the operator deleted the denial, or added the grant, in order to undo the block.
             CopiedRule::AppliedBlock(acl) if is_only_at_source(acl) => false,
             CopiedRule::AppliedBlock(acl) => !is_applied(acl) && !changing.contains(&acl),

@@ -130,3 +130,21 @@ fn a_source_without_any_copied_topic_removes_no_inherited_setting() {
         new.assert_output("mirror verify old", 1, "The source has none of the copied topics (orders)");
     });
 }
+
+#[test]
+fn a_restarted_standby_still_reports_that_the_source_denied_all_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = stable_address();
+    let source = start_with_acls();
+    let target = serve(dir.path(), &address);
+    let old = Operator::at(source.address());
+    let new = Operator::at(&address);
+    old.run_ok("topic create ledger");
+    create_standby(&old, &new);
+    old.run_ok("acl deny --user * --operation write --topic ledger");
+    new.assert_output("mirror verify old", 1, "denies all writes");
+    source.kill();
+    target.stop_cleanly();
+    let _target = serve(dir.path(), &address);
+    new.assert_output("mirror failover old", 0, "Only the source has added this ACL: deny write on topic");
+}
