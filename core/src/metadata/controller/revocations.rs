@@ -1,7 +1,8 @@
-//! Remembers the grants that an operator revokes while no mirror of a known source follows its ACLs.
+//! Remembers the grants that an operator revokes, and that no mirror would notice.
 //!
-//! A running mirror notices such a revocation itself. Without one, the next stage or attempt could not tell a revoked grant from a
-//! new grant of the source, and would copy it.
+//! A running mirror notices the deletion of a grant that the source has too. It does not know the grants that an operator has
+//! set between two stages, and without a mirror no grant is watched. The next stage or attempt could then not tell revoked
+//! access from a new grant of the source, and would copy it.
 
 use crate::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SourceRecord};
 use crate::security::{Acl, Permission};
@@ -11,7 +12,8 @@ use crate::sorted::SortedSet;
 /// the history long after its migration, and its applications may create and delete ACLs constantly.
 const REVOKED_GRANTS_MAX: usize = 1000;
 
-/// Plans to add the grants among the `deleted` ACLs to the history of each source whose ACLs no mirror is copying.
+/// Plans to add the grants among the `deleted` ACLs to the history of each source whose ACLs no mirror is copying, or
+/// from which topics have migrated.
 pub(super) fn record_revoked_grants(image: &MetadataImage, deleted: &SortedSet<Acl>) -> Vec<Record> {
     let mirrors = image.mirrors();
     let history = mirrors.history();
@@ -30,7 +32,10 @@ pub(super) fn record_revoked_grants(image: &MetadataImage, deleted: &SortedSet<A
             }
             recorded_count += usize::from(matches!(rule, CopiedRule::RevokedGrant(_)));
         }
-        if of_source().any(|(_, mirror)| mirror.should_copy_rules && !mirror.is_paused) {
+        let is_copying_acls = of_source().any(|(_, mirror)| mirror.should_copy_rules && !mirror.is_paused);
+        let may_be_between_stages =
+            mirrors.has_migrated_from(cluster_id) && !of_source().any(|(name, _)| mirrors.is_standby(name));
+        if is_copying_acls && !may_be_between_stages {
             continue;
         }
         let grants = deleted.iter().filter(|acl| acl.permission == Permission::Allow && !known.contains(acl));

@@ -432,3 +432,20 @@ fn a_later_stage_does_not_restore_the_creation_of_topics_in_its_other_form() {
         new.assert_output("mirror promote old", 1, "it would restore access that was revoked here");
     });
 }
+
+#[test]
+fn a_grant_that_was_set_and_revoked_between_the_stages_of_one_mirror_stays_revoked() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --cluster");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        old.run_ok("acl allow --user contractor --operation all --topic * --cluster");
+        new.run_ok("acl allow --user contractor --operation read --topic orders");
+        new.run_ok("acl allow --user contractor --operation alter --cluster");
+        new.run_ok("acl remove --user contractor");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 1, "would restore access that was revoked here");
+        assert!(!new.run_ok("acl list").contains("contractor"));
+    });
+}
