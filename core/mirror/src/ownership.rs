@@ -255,7 +255,8 @@ impl TargetTopics {
 
     /// Whether the registry's own settings, and the subjects that name no topic, follow the source.
     pub fn is_registry_following(&self) -> bool {
-        !self.has_migrated
+        // A standby has no topic in use, even if it keeps a topic that the source has retired.
+        (!self.has_migrated || self.is_declared_standby())
             && !self.has_unattributed_promotion()
             && !self.serves_other_source()
             && !self.damage.affects_entire_source()

@@ -62,12 +62,14 @@ struct Copier {
     copied: Option<Fingerprint>,
 }
 
-/// A summary of a registry for change detection, which costs two requests.
+/// A summary of a registry for change detection, which costs three requests.
 #[derive(Clone, Default)]
 struct Fingerprint {
     subjects: Vec<String>,
     /// The id after the highest known one, if the registry has assigned it.
     next_id: Option<i32>,
+    /// The highest assigned id, if the registry reports it. After a gap, the next schema does not get `next_id`.
+    max_id: Option<i32>,
 }
 
 impl Copier {
@@ -84,12 +86,16 @@ impl Copier {
 
     async fn poll_source(&mut self) -> Result<bool, RegistryError> {
         let subjects = self.source.subjects(Deleted::Included).await?;
-        let next_id = self.contents.highest_ids()[""].saturating_add(1);
+        let highest_known = self.contents.highest_ids()[""];
+        let max_id = self.source.max_id("", highest_known).await;
+        let next_id = highest_known.saturating_add(1);
         let next_id = self.source.find_schema("", SchemaId::Id(next_id)).await?.is_some().then_some(next_id);
-        self.seen = Fingerprint { subjects, next_id };
+        self.seen = Fingerprint { subjects, next_id, max_id };
         // An id that belongs to no readable subject remains the next id, so count it as an update only once.
         Ok(self.copied.as_ref().is_none_or(|copied| {
-            copied.subjects != self.seen.subjects || (next_id.is_some() && next_id != copied.next_id)
+            copied.subjects != self.seen.subjects
+                || copied.max_id != max_id
+                || (next_id.is_some() && next_id != copied.next_id)
         }))
     }
 

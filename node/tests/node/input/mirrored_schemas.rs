@@ -669,6 +669,19 @@ fn a_standby_keeps_its_ids_apart_when_its_source_migrates_from_a_third_cluster()
 }
 
 #[test]
+fn a_poll_finds_the_first_id_after_a_gap() {
+    let [old, main, standby] = [broker(), broker(), broker()];
+    register(&old, "orders-value", "\"int\"");
+    mirror(&old, &main, "1h");
+    main.run("mirror verify old").ok();
+    // The next full read is due after six intervals, which is later than `until` waits.
+    mirror(&main, &standby, "11s");
+    standby.run("mirror verify old").ok();
+    register(&main, "orders-value", "\"long\"");
+    until("the new version is copied", || ids(&standby, "orders-value").len() == 2);
+}
+
+#[test]
 fn a_standby_follows_the_registry_despite_a_topic_and_a_subject_of_its_own() {
     let (source, target) = (broker(), broker());
     source.run("topic create orders --partitions 1").ok();
@@ -683,6 +696,24 @@ fn a_standby_follows_the_registry_despite_a_topic_and_a_subject_of_its_own() {
     assert!(query(&target, "schema level").contains("FULL"));
     assert!(!query(&target, "schema list").contains("shared"));
     assert!(target.run("mirror failover old").ok().contains("may use a schema that is missing here"));
+}
+
+#[test]
+fn a_standby_follows_the_registry_although_it_keeps_a_retired_topic() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders legacy --partitions 1").ok();
+    register(&source, "shared", "\"int\"");
+    mirror(&source, &target, "1h");
+    target.run("mirror create old --standby --wait").ok();
+    source.run("topic delete legacy").ok();
+    target.run("mirror verify old").assert_exit(1, &[]);
+    target.run("mirror failover old legacy").ok();
+    target.run("mirror create old --exclude-topics legacy").ok();
+    source.run("schema level --set FULL").ok();
+    source.run("schema delete shared").ok();
+    target.run("mirror verify old").ok();
+    assert!(query(&target, "schema level").contains("FULL"));
+    assert!(!query(&target, "schema list").contains("shared"));
 }
 
 #[test]
