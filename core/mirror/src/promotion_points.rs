@@ -294,7 +294,7 @@ pub fn trimmed_records_finding(
 pub fn recopy_advice(mirror: &str, topic: &str) -> String {
     format!(
         "If you have rolled the migration back, run `highwater topic delete {topic} --dry-run` here instead, which lists \
-         the records that the source lacks. If you need none of them, run `highwater topic delete {topic}` with the \
+         the records that the source lacks. If you need none of the records that it lists, run `highwater topic delete {topic}` with the \
          flag that the dry run names: it discards this copy and all records written to it, and the topic is copied \
          again if `highwater mirror create {mirror} --topics` selects it. {ONLY_COPY_WARNING}"
     )

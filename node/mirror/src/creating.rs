@@ -92,7 +92,9 @@ impl MirrorService {
         );
         let added = plan::acls_only_in(&self.host.image(), &image);
         // A topic may stem from a stage whose history an operator has forgotten.
+        // In a failback, the source may still have grants that were revoked here.
         let is_first_attempt = image.mirrors().get(name).is_none()
+            && !catalog.has_promoted_topic
             && !image.mirrors().has_migrated_from(&mirror.cluster_id)
             && image.mirrors().history().rules_of(&mirror.cluster_id).next().is_none()
             && image.topics().all(|topic| topic.is_internal());

@@ -92,6 +92,13 @@ impl MirrorService {
             }
         }
         notes.extend(self.missing_topics_note(scope));
+        if image.mirrors().get(&scope.mirror).is_some_and(|mirror| mirror.is_paused) {
+            notes.push(format!(
+                "The mirror is paused, so these figures count no later record or topic. If the source is reachable, \
+                 first run `highwater mirror resume {}`.",
+                scope.mirror
+            ));
+        }
         Ok(notes)
     }
 }

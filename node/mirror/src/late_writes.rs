@@ -104,7 +104,7 @@ impl LateWrites {
                 "{topic} has {offsets} {noun} at the source that came too late to be copied. Check that no producer still \
                  writes there. `highwater mirror status {name} --partitions` shows where the copy ended. If the source mirrors \
                  this cluster now, `highwater mirror delete {name} --force` ends this. Otherwise save the late records \
-                 with `highwater consume {topic}` at the source. {}",
+                 with `highwater consume {topic}` at the source. Keep the topic here if your applications use it. {}",
                 recopy_advice(name, topic)
             );
             Some(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics([topic]))

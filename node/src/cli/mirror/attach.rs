@@ -88,6 +88,7 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
     }
     if !attached.offsets.is_empty() {
         note("a group keeps its own position in any promoted topic that is not listed");
+        note("if a group has an offset that was saved from a deleted copy, OFFSET HERE may show that one");
     }
     if args.topics.is_empty() {
         other_mirror_notes(args, &mirrors).into_iter().for_each(note);

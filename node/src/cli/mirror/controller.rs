@@ -143,7 +143,7 @@ fn no_such_mirror(all: &[MirrorStatus], name: &str) -> CliError {
     let hint = if names.is_empty() {
         "this cluster has none; -b HOST:PORT names the cluster that has the copy".to_owned()
     } else {
-        format!("this cluster has {}", format_name_list(&names))
+        format!("these mirrors exist: {}", format_name_list(&names))
     };
     CliError::new(format!("there is no mirror named '{name}'\n  {hint}"))
 }

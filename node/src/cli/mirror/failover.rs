@@ -26,8 +26,8 @@ use tokio::time::{sleep, timeout};
 /// The longest that a last copy from the source delays a failover.
 const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const STALE_WHILE_PAUSED: &str = "The mirror was paused, so its ACLs, settings and offsets date from the pause. Grants that \
-    the source has revoked since are still in force here: check `highwater acl list`.";
+const STALE_WHILE_PAUSED: &str = "The mirror was paused, so its topics, records, ACLs, settings and offsets date from the pause, \
+    and KNOWN MISSING counts no later record. Grants that the source has revoked since are still in force here: check `highwater acl list`.";
 
 const LATE_SCHEMAS: &str = "Schemas are copied once per --interval, so the newest records may use a schema that is \
     missing here. KNOWN MISSING does not count such records. Keep the source's registry data until they decode.";

@@ -33,7 +33,7 @@ fn three_nodes_get_identical_batches_and_offsets_and_accept_writes_after_promoti
         Operator::at(node).assert_output("mirror status old", 0, "orders");
     }
     new.assert_output("mirror promote orders", 2, "highwater mirror promote old orders");
-    new.assert_output("mirror promote older", 1, "this cluster has old");
+    new.assert_output("mirror promote older", 1, "these mirrors exist: old");
     new.assert_output("mirror delete old", 1, "still copies orders");
 
     old.produce("orders --partition 1", 15..20);
