@@ -38,8 +38,6 @@ struct OtherSources {
     has_topic: bool,
     /// The ACLs that their mirrors and histories record.
     acls: SortedSet<Acl>,
-    /// The grants among their ACLs that an operator has deleted.
-    revoked_grants: Vec<Acl>,
     /// The [`CopiedRule::Value`] entries of their mirrors and histories.
     values: SortedSet<CopiedRule>,
 }
@@ -67,12 +65,11 @@ impl OtherSources {
         }
         let values =
             rules.iter().copied().filter(|rule| matches!(rule, CopiedRule::Value(..))).cloned().collect();
-        let revoked_grants = rules.iter().filter_map(|rule| rule.revoked_grant(image)).cloned().collect();
         let acls = rules.into_iter().filter_map(|rule| match rule {
             CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl.clone()),
             _ => None,
         });
-        Self { has_topic, acls: acls.collect(), revoked_grants, values }
+        Self { has_topic, acls: acls.collect(), values }
     }
 }
 
@@ -276,11 +273,6 @@ impl TargetTopics {
 
     pub(crate) fn is_recorded_by_other_source(&self, acl: &Acl) -> bool {
         self.other_sources.acls.contains(acl)
-    }
-
-    /// Iterates over the grants of other sources that an operator has deleted.
-    pub(crate) fn revoked_grants_of_other_sources(&self) -> impl Iterator<Item = &Acl> {
-        self.other_sources.revoked_grants.iter()
     }
 
     /// Says why topics that the source does not have may depend on `acl`.

@@ -12,7 +12,7 @@ use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding, REVOKED_GRANT_STAYS};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::{SELECT_ALL, matches_acl};
 use highwater_core::metadata::CopiedRule;
@@ -103,6 +103,7 @@ impl SyncDraft<'_> {
                     .or_else(|| self.regrant_finding(acl, source_acls, topics, access))
                     .or_else(|| self.broad_grant_finding(acl, source_acls, topics))
                     .or_else(|| self.lockout_finding(acl, topics))
+                    .or_else(|| self.local_administrator_finding(acl, topics))
             {
                 self.findings.push(finding);
             } else if is_new_grant && self.is_unneeded_grant(acl, topics) {
@@ -236,8 +237,7 @@ impl SyncDraft<'_> {
 
     /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
     /// `--no-acls` or with a deleted or forgotten mirror, or in which an operator has revoked the principal's access.
-    /// The same applies to a topic of the target that has ACLs of its own, or in which an operator has revoked another
-    /// source's grant, and in a later stage to every topic of the target.
+    /// The same applies to every topic that did not come from the source.
     fn opening_grant_finding(
         &self,
         grant: &Acl,
@@ -258,17 +258,8 @@ impl SyncDraft<'_> {
         opened.extend(forgotten.filter(|name| access.would_open(grant, name, source_acls)));
         let reason = if opened.is_empty() {
             opened = topics.covered_by(grant, TopicOrigin::Unrelated);
-            opened.retain(|name| {
-                let is_protected = topics.has_topic_in_use()
-                    || self.has_own_acl(&narrow_to_topic(grant, name), source_acls, topics)
-                    || topics.revoked_grants_of_other_sources().any(|it| has_given_access(it, grant, name));
-                is_protected && access.would_open(grant, name, source_acls)
-            });
-            if topics.has_topic_in_use() {
-                "did not come from this source"
-            } else {
-                "this cluster protects with its own ACLs"
-            }
+            opened.retain(|name| access.would_open(grant, name, source_acls));
+            "did not come from this source"
         } else if opened.iter().all(|name| self.has_moved_without_acls(name)) {
             "moved with --no-acls"
         } else {
@@ -494,7 +485,6 @@ impl SyncDraft<'_> {
         topics: &TargetTopics,
         access: &AccessComparison<'_>,
     ) -> MirrorFinding {
-        const CAUSE: &str = "The source has removed this ACL, and it stays for the applications here";
         if acl.permission == Permission::Deny {
             let cause = "The source has removed this ACL, and it still protects this cluster";
             let sentence = format!("{cause}: {acl}. To lift that protection, run `highwater acl remove`.");
@@ -510,7 +500,9 @@ impl SyncDraft<'_> {
             return MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls);
         }
         let exposed = topics.exposed_by(self.image(), acl);
-        let sentence = format!("{CAUSE}: {acl}. If none of them needs it, `highwater acl remove` ends it.");
+        let sentence = format!(
+            "{REVOKED_GRANT_STAYS}: {acl}. If none of them needs it, `highwater acl remove` ends it."
+        );
         if exposed.is_empty() {
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
             let needs_decision =
@@ -732,7 +724,7 @@ impl SyncDraft<'_> {
                 && let Some(finding) = access.decision(acl, "Only this cluster has this ACL")
             {
                 self.findings.push(finding);
-            } else if acl.permission == Permission::Allow {
+            } else if acl.permission == Permission::Allow && !topics.is_recorded_by_other_source(acl) {
                 by_type.entry(acl.resource_type).or_default().push(acl.to_string());
             }
         }

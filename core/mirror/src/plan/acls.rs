@@ -17,7 +17,7 @@ use super::format_name_list;
 use super::history::source_record;
 use crate::catalog::fence_acl;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
+use crate::finding::{DENIED_USER_STAYS, FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use highwater_core::metadata::{CopiedRule, Record, SourceRecord};
 use highwater_core::security::{
@@ -86,12 +86,17 @@ fn is_withheld_fence(acl: &Acl, topics: &TargetTopics) -> bool {
     if topics.is_declared_standby() { is_plain_fence(acl) } else { is_fence(acl) }
 }
 
-/// Whether a standby copies `denial` in full. It must not affect topics that never came from the source.
+/// Whether a standby copies `denial` in full. It must not affect topics that only the target has.
 fn is_standby_denial(denial: &Acl, topics: &TargetTopics) -> bool {
     topics.is_declared_standby()
         && !is_plain_fence(denial)
         && topics.owner(denial) == AclOwner::Source
-        && topics.covered_by(denial, TopicOrigin::Unrelated).is_empty()
+        && local_topics(denial, topics).is_empty()
+}
+
+/// Returns the topics that `acl` covers, and that only the target has.
+fn local_topics<'t>(acl: &Acl, topics: &'t TargetTopics) -> Vec<&'t str> {
+    [TopicOrigin::Unrelated, TopicOrigin::Retired].map(|origin| topics.covered_by(acl, origin)).concat()
 }
 
 /// Whether a revoked grant can be limited to reading or writing copies without affecting a promoted topic.
@@ -435,7 +440,15 @@ impl SyncDraft<'_> {
         for acl in source_acls {
             let is_established = is_known(acl)
                 && !(is_withheld_fence(acl, topics) && self.was_copied(acl) && !self.is_add_only);
-            if acl.permission == Permission::Allow || is_established || is_standby_denial(acl, topics) {
+            if acl.permission == Permission::Allow || is_established {
+                desired.insert(acl.clone());
+                continue;
+            }
+            if self.may_block_local_client(acl, source_acls, topics) {
+                findings.push(self.lockout_denial_finding(acl, topics));
+                continue;
+            }
+            if is_standby_denial(acl, topics) {
                 desired.insert(acl.clone());
                 continue;
             }
@@ -463,9 +476,9 @@ impl SyncDraft<'_> {
         consumers: &MigratedConsumers,
         is_first_copy: bool,
     ) -> (Vec<Acl>, Option<MirrorFinding>) {
-        let [copied, promoted, unrelated] =
-            [TopicOrigin::Copied, TopicOrigin::Promoted, TopicOrigin::Unrelated]
-                .map(|origin| topics.covered_by(acl, origin));
+        let [copied, promoted] =
+            [TopicOrigin::Copied, TopicOrigin::Promoted].map(|origin| topics.covered_by(acl, origin));
+        let unrelated = local_topics(acl, topics);
         let is_topic_acl = acl.resource_type == ResourceType::Topic;
         let blocks_consumers = consumers.is_any_blocked_by(acl);
         let blocks_applications = blocks_consumers
@@ -486,11 +499,7 @@ impl SyncDraft<'_> {
         let narrowed = self.narrowed_denials(acl, topics, consumers);
         let is_each_copy_protected = !narrowed.is_empty()
             && copied.iter().all(|topic| narrowed.contains(&narrow_to_topic(acl, topic)));
-        let remedy = format!(
-            "`highwater acl deny` sets it here, and `highwater mirror create {} --exclude-acls PATTERN` leaves it out, \
-             but also removes the copied grants that match",
-            self.name
-        );
+        let remedy = self.withheld_denial_remedy();
         let finding = if is_plain_fence(acl) {
             self.fence_finding(&acl.name)
         } else if is_each_copy_protected {
@@ -508,9 +517,7 @@ impl SyncDraft<'_> {
             || blocks_consumers
             || copied.is_empty()
         {
-            let sentence =
-                format!("This ACL would shut applications out here, so it is not copied: {acl}. {remedy}.");
-            acl_difference_finding(acl, topics, sentence)
+            self.lockout_denial_finding(acl, topics)
         } else {
             let sentence = format!(
                 "This ACL protects copied topics, but is not copied, because it would also apply to {}: {acl}. {remedy}.",
@@ -520,6 +527,24 @@ impl SyncDraft<'_> {
         };
         parts.extend(narrowed);
         (parts, Some(finding))
+    }
+
+    /// Reports a `denial` that is withheld entirely, because it would block applications in the target.
+    fn lockout_denial_finding(&self, denial: &Acl, topics: &TargetTopics) -> MirrorFinding {
+        let remedy = self.withheld_denial_remedy();
+        let effect = if self.may_dismiss_user(denial, topics) { DENIED_USER_STAYS } else { "" };
+        let sentence = format!(
+            "This ACL would shut applications out here, so it is not copied: {denial}.{effect} {remedy}."
+        );
+        acl_difference_finding(denial, topics, sentence)
+    }
+
+    fn withheld_denial_remedy(&self) -> String {
+        format!(
+            "`highwater acl deny` sets it here, and `highwater mirror create {} --exclude-acls PATTERN` leaves it out, \
+             but also removes the copied grants that match",
+            self.name
+        )
     }
 
     /// Returns one deny ACL for each copy that a withheld `acl` protects at the source. A copy gets its ACL in the batch

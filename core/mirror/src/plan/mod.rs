@@ -19,6 +19,7 @@ mod exclusions;
 mod follow;
 mod former_options;
 mod history;
+mod local_clients;
 mod open_topics;
 mod pausing;
 mod progress;

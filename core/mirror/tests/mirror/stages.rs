@@ -473,7 +473,7 @@ fn a_revoked_group_grant_stays_only_for_a_reader_of_an_unrelated_topic() {
 }
 
 #[test]
-fn a_wildcard_grant_does_not_open_a_topic_that_the_target_protects() {
+fn a_wildcard_grant_does_not_open_a_topic_of_the_target_with_or_without_acls() {
     let own = Acl { principal: "User:ada".to_owned(), ..grant("pay") };
     let mut fixture = with_authorizer(first_stage(&[]));
     migrate_other_source(&mut fixture, &[]);
@@ -482,7 +482,7 @@ fn a_wildcard_grant_does_not_open_a_topic_that_the_target_protects() {
     assert!(findings.contains("would also open pay") && findings.contains("--accept acls"), "{findings}");
 
     commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(own, false))]);
-    check_later_stage(&mut fixture, &[grant("*")], &[grant("*")]);
+    check_later_stage(&mut fixture, &[grant("*")], &[]);
 }
 
 #[test]

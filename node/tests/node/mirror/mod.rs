@@ -10,6 +10,7 @@ mod dry_runs;
 mod harness;
 mod later_stages;
 mod leftovers;
+mod local_clients;
 mod open_targets;
 mod producer_blocks;
 mod promotion;

@@ -70,7 +70,6 @@ pub(super) async fn try_withheld(
 async fn copy_existing_policy(session: &mut OperatorSession) -> Checked {
     session.create_topic(Source, FIRST.1, 1, &[]).await?;
     session.create_topic(Source, SECOND.1, 1, &[]).await?;
-    session.create_topic(Target, UNRELATED, 1, &[]).await?;
     let denial = deny(Write, FIRST, "eve");
     let grants =
         [allow(Write, FIRST, "ada"), allow(Write, TRANSACTIONAL_ID, "ada"), allow(All, SECOND, "bob")];
@@ -84,8 +83,13 @@ async fn copy_existing_policy(session: &mut OperatorSession) -> Checked {
     session.define().await?;
     session.acls.extend(policy);
     session.findings.expect(Note, format!("copied ACL denies writes here, too: {denial}. ... [\"acl-a\"]"));
+    session.verify().await?;
+
+    // A grant that was copied earlier covers the target's own topic, but a new one must not open it.
+    session.create_topic(Target, UNRELATED, 1, &[]).await?;
     session.findings.expect(Note, format!("also apply to topics that are not mirrored: {UNRELATED}."));
-    session.verify().await.map(drop)
+    let pattern = format!("would also open {UNRELATED}, which did not come from this source");
+    try_withheld(session, allow(Read, ALL_TOPICS, "mallory"), Note, &pattern).await
 }
 
 /// A later denial of writes may be meant to move a producer, so it must not block that producer in the target.
