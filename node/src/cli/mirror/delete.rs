@@ -57,6 +57,9 @@ pub(in crate::cli) struct DeleteArgs {
     /// that the source no longer has
     #[arg(long)]
     force: bool,
+    /// Delete the source's last mirror although grants that the source has revoked or denied stay in force on this cluster
+    #[arg(long)]
+    keep_revoked_grants: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -105,11 +108,15 @@ async fn delete(client: &Client, args: &DeleteArgs) -> Result<Deleted, CliError>
     }
     let mut impact = DeletionImpact::default();
     if !is_refused && let Some(status) = &mut compared {
-        let is_last_mirror =
-            all.iter().filter(|it| it.mirror.cluster_id == status.mirror.cluster_id).count() == 1;
-        impact = check_impact(client, args, status, &deleted.deleted_topics, is_last_mirror).await?;
+        impact = check_impact(client, args, status, &deleted.deleted_topics, &all).await?;
         deleted.report_impact(args, status, &impact);
         deleted.found.notes.extend(kept_records_note(client, status, &impact).await);
+    }
+    // A new comparison could give an empty mirror a copy, so its last periodic one must suffice.
+    if !args.force
+        && let Some(empty) = known.filter(|it| it.topics.is_empty())
+    {
+        check_losses(args, empty, &impact, &all)?;
     }
     let notes = send_deletion(client, args, &deleted).await?;
     deleted.found.notes.extend(notes);
@@ -158,14 +165,14 @@ async fn check_impact(
     args: &DeleteArgs,
     status: &mut MirrorStatus,
     copies: &[String],
-    is_last_mirror: bool,
+    all: &[MirrorStatus],
 ) -> Result<DeletionImpact, CliError> {
     let impact = assess(client, status).await;
     if !copies.is_empty() {
         impact.retain_affected_groups(status);
     }
     if !args.force {
-        check_losses(args, status, &impact, is_last_mirror)?;
+        check_losses(args, status, &impact, all)?;
     }
     if !args.force
         && let Err(refusal) = check_no_consumers(client, copies).await
@@ -275,11 +282,7 @@ fn stranded_groups_note(
 ) -> Option<String> {
     let mut groups = deleted.copied_groups.clone();
     if notes.iter().any(|note| note.starts_with(HISTORY_SAVED_PREFIX)) {
-        let successors = all.iter().filter(|it| {
-            it.name != deleted.name
-                && it.mirror.cluster_id == deleted.mirror.cluster_id
-                && !it.mirror.is_paused
-        });
+        let successors = siblings(deleted, all).filter(|it| !it.mirror.is_paused);
         for selection in
             successors.filter_map(|it| MirrorSelection::compile(&it.mirror, &it.details.options).ok())
         {
@@ -292,22 +295,32 @@ fn stranded_groups_note(
         .then(|| format!("These groups have not moved, and their offsets no longer follow: {names}."))
 }
 
+/// Iterates over the other mirrors of the same source.
+fn siblings<'a>(status: &'a MirrorStatus, all: &'a [MirrorStatus]) -> impl Iterator<Item = &'a MirrorStatus> {
+    all.iter().filter(|it| it.name != status.name && it.mirror.cluster_id == status.mirror.cluster_id)
+}
+
 /// Refuses a deletion that needs `--force`. Lists every reason, because the flag overrides them all.
 fn check_losses(
     args: &DeleteArgs,
     status: &MirrorStatus,
     impact: &DeletionImpact,
-    is_last_mirror: bool,
+    all: &[MirrorStatus],
 ) -> Result<(), CliError> {
     let mut reasons = Vec::new();
     if status.topics.iter().any(|topic| topic.phase.is_writable()) {
         reasons.extend(group_reasons(status)?);
         reasons.extend(late_records_reason(status));
         reasons.extend(not_compared_reason(status));
-        reasons.extend(revoked_administrators_reason(status));
-        if is_last_mirror {
-            reasons.extend(earlier_stages_reason(status));
-        }
+    }
+    // These checks also cover the topics of earlier stages, so they apply even if this mirror has promoted nothing.
+    reasons.extend(revoked_administrators_reason(status));
+    if siblings(status, all).next().is_none() {
+        reasons.extend(earlier_stages_reason(status));
+    }
+    let is_last_to_compare_acls = siblings(status, all).all(|it| !it.mirror.should_copy_rules);
+    if is_last_to_compare_acls && !args.keep_revoked_grants {
+        reasons.extend(revoked_grants_reason(status));
     }
     let has_only_writable_topics = !status.topics.is_empty() && status.copies().is_empty();
     reasons.extend((args.delete_topics && has_only_writable_topics).then(|| no_copies_reason(status)));
@@ -358,6 +371,17 @@ fn revoked_administrators_reason(status: &MirrorStatus) -> Option<String> {
     findings.retain(MirrorFinding::is_revoked_administrator);
     let causes = format_findings(&findings, |verdict| verdict == FindingVerdict::Differs);
     (!causes.is_empty()).then(|| causes.join("\n  "))
+}
+
+/// Names the grants that only the source has revoked. It may have either cleaned up or dismissed their users, and nothing
+/// reports them once no mirror compares the ACLs.
+fn revoked_grants_reason(status: &MirrorStatus) -> Option<String> {
+    let revoked = status.findings().into_iter().filter(MirrorFinding::is_revoked_grant);
+    let causes = Vec::from_iter(revoked.map(|it| it.without_decision().to_string()));
+    let causes = section("revoked or denied only at the source", &causes).trim_end().replace('\n', "\n    ");
+    (!causes.is_empty()).then(|| {
+        format!("End this access here if its users have left, or keep it with --keep-revoked-grants.{causes}")
+    })
 }
 
 /// Names the topics of earlier stages that lack records of the source. Nothing reports them once the source has no mirror.

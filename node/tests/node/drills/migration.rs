@@ -222,6 +222,9 @@ fn follow_advice(drill: &mut Drill, name: &str, message: &str) {
     if message.contains("nothing is deleted\n  The source has records that came too late") {
         drill.run(&highwater(&format!("mirror delete {name} --force")));
     }
+    if message.contains("--keep-revoked-grants") {
+        drill.run(&highwater(&format!("mirror delete {name} --keep-revoked-grants")));
+    }
     if message.contains("--truncate") {
         drill.run(&highwater(&format!("mirror resume {name} --truncate --execute")));
     } else if message.contains("resume") {

@@ -273,3 +273,64 @@ fn an_abandoned_second_attempt_lists_the_grants_of_the_first() {
         assert!(output.contains("allow read on every topic for User:eve"), "{output}");
     });
 }
+
+#[test]
+fn deleting_the_last_mirror_needs_a_decision_about_revoked_grants() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.run_ok("acl remove --user eve --operation read");
+        new.assert_output("mirror delete old", 1, "allow read on every topic for User:eve");
+        new.run_ok("mirror delete old --keep-revoked-grants");
+        assert!(new.run_ok("acl list --operation read").contains("eve"));
+    });
+}
+
+#[test]
+fn abandoning_a_later_stage_checks_the_earlier_one() {
+    for (topics, delete) in
+        [("refunds", "mirror delete old --delete-topics --execute"), ("missing", "mirror delete old")]
+    {
+        with_pair(start_with_acls, |old, new| {
+            create_topics(old);
+            old.run_ok("acl allow --user ann --operation read --topic orders");
+            complete_stage(old, new, "orders");
+            old.run_ok("acl remove --user ann");
+            old.produce("orders", 0..3);
+            new.run_ok(&format!("mirror create old --from {} --topics {topics}", old.address));
+            new.assert_output("mirror verify old", 1, "lacks records of the source");
+            let refusal = new.assert_output(delete, 1, "an earlier stage is incomplete");
+            assert!(refusal.contains("--keep-revoked-grants") && refusal.contains("User:ann"), "{refusal}");
+        });
+    }
+}
+
+#[test]
+fn a_mirror_without_acls_does_not_take_over_the_check_for_revoked_grants() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        new.run_ok(&format!("mirror create second --from {} --topics refunds --no-acls", old.address));
+        old.run_ok("acl remove --user eve --operation read");
+        new.assert_output("mirror delete old", 1, "--keep-revoked-grants");
+    });
+}
+
+#[test]
+fn deleting_the_last_mirror_needs_a_decision_about_a_denied_user_but_not_about_a_fence() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.run_ok("acl deny --user * --operation write --topic *");
+        new.run_ok("mirror delete old --dry-run");
+        let deny = "acl deny --user eve --operation all --cluster --topic orders";
+        old.run_ok(deny);
+        let refusal = new.assert_output("mirror delete old", 1, "deny all on the cluster for User:eve");
+        assert!(refusal.contains("deny all on topic \"orders\" for User:eve"), "{refusal}");
+        new.run_ok(deny);
+        new.run_ok("mirror delete old");
+    });
+}
