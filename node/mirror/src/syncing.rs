@@ -33,6 +33,10 @@ use tokio::time::{Instant, sleep};
 const FAST_RETRY_DELAY: Duration = Duration::from_millis(300);
 const FAST_RETRIES_MAX: u32 = 10;
 
+/// How long the findings of the last round before a promotion stay current. `mirror promote` requests them once the topics
+/// are writable, and a later round omits the findings that apply only to copies, such as a possible trial.
+const PROMOTION_FINDINGS_LIFETIME: Duration = Duration::from_secs(3);
+
 /// The maximum number of new findings that one round logs. `mirror status` shows the others.
 const FINDINGS_LOGGED_MAX: usize = 100;
 
@@ -69,6 +73,33 @@ pub(crate) struct SyncRoundResults {
     /// The source's catalog, if this controller has read it.
     pub(crate) catalog: Option<Arc<SourceCatalog>>,
     pub(crate) reports: Arc<PartitionReports>,
+    /// The time until which no periodic round replaces `findings`, because they precede a promotion.
+    findings_pinned_until: Option<Instant>,
+}
+
+impl SyncRoundResults {
+    /// Makes `findings` the mirror's current ones, and logs those that are new.
+    fn publish_findings(&mut self, mirror: &str, findings: &[MirrorFinding], round_kind: SyncRoundKind<'_>) {
+        let now = Instant::now();
+        if round_kind == SyncRoundKind::Regular && self.findings_pinned_until.is_some_and(|until| now < until)
+        {
+            return;
+        }
+        let precedes_promotion = matches!(round_kind, SyncRoundKind::BeforePromotion(_));
+        self.findings_pinned_until = precedes_promotion.then(|| now + PROMOTION_FINDINGS_LIFETIME);
+        let previous = self.findings.replace(findings.into()).unwrap_or_default();
+        // Do not compare the texts, which may contain offsets that change with each round.
+        let previous = SortedSet::from_iter(previous.iter().map(|it| (it.verdict, &it.topics)));
+        let is_new = |finding: &&MirrorFinding| !previous.contains(&(finding.verdict, &finding.topics));
+        for finding in findings
+            .iter()
+            .filter(|it| matches!(it.verdict, FindingVerdict::Note | FindingVerdict::Differs))
+            .filter(is_new)
+            .take(FINDINGS_LOGGED_MAX)
+        {
+            tracing::warn!(mirror, "{finding}");
+        }
+    }
 }
 
 /// The state that one sync round of a mirror (a pass that copies topics, settings and offsets) leaves for the
@@ -250,18 +281,7 @@ async fn compare_and_copy(
         .map(MirrorFinding::to_string);
 
     let mut last_round = run.syncing.last_round.lock();
-    let previous = last_round.findings.replace(findings.as_slice().into()).unwrap_or_default();
-    // Do not compare the texts, which may contain offsets that change with each round.
-    let previous = SortedSet::from_iter(previous.iter().map(|it| (it.verdict, &it.topics)));
-    let is_new = |finding: &&MirrorFinding| !previous.contains(&(finding.verdict, &finding.topics));
-    for finding in findings
-        .iter()
-        .filter(|it| matches!(it.verdict, FindingVerdict::Note | FindingVerdict::Differs))
-        .filter(is_new)
-        .take(FINDINGS_LOGGED_MAX)
-    {
-        tracing::warn!(mirror = run.name, "{finding}");
-    }
+    last_round.publish_findings(&run.name, &findings, round_kind);
     [last_round.copied_groups, last_round.active_groups, last_round.moved_groups] =
         [groups.copied_groups, groups.active_groups, groups.moved_groups].map(Vec::from_iter);
     last_round.unsettled_groups = Vec::from_iter(groups.unsettled_groups);
