@@ -78,7 +78,7 @@ pub(crate) const SCHEMAS_MISSING: &str =
 pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, and is not copied.";
 
 /// The text of the finding by which the commands recognize a mirror with `--standby`.
-pub(crate) const STANDBY_NOTE: &str = "This mirror has --standby: it withholds no ACL change unless it is paused or a failed-over topic is in use.";
+pub(crate) const STANDBY_NOTE: &str = "This mirror has --standby: it withholds no ACL change unless it is paused or a failed-over or promoted topic is in use.";
 
 /// The text of the finding for the writable topics that make a standby follow the ACL rules of a migration.
 pub(crate) const STANDBY_SUSPENDED: &str = "while it is writable here, even if it is excluded, this standby may withhold \
@@ -91,13 +91,6 @@ pub(crate) const STANDBY_NOT_COPYING: &str = "this standby is not copying it";
 /// The start of the finding for an administrator's grant that only the source has revoked.
 pub(crate) const REVOKED_ADMINISTRATOR: &str =
     "The source has removed this ACL, and its user still administers this cluster";
-
-/// The start of the finding for another grant that only the source has revoked, and that a writable topic's clients may need.
-pub(crate) const REVOKED_GRANT_STAYS: &str =
-    "The source has removed this ACL, and it stays for the applications here";
-
-/// A sentence of the finding for a withheld denial, if its user has access to a cluster with migrated topics.
-pub(crate) const DENIED_USER_STAYS: &str = " Its user keeps that access here.";
 
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
@@ -204,12 +197,6 @@ impl MirrorFinding {
     /// Whether this finding names an administrator whom only the source has revoked.
     pub fn is_revoked_administrator(&self) -> bool {
         self.text.starts_with(REVOKED_ADMINISTRATOR)
-    }
-
-    /// Whether this finding names a grant that stays in force, although the source has revoked it or denies its user.
-    pub fn is_revoked_grant(&self) -> bool {
-        let is_revoked = self.text.starts_with(REVOKED_GRANT_STAYS) || self.text.contains(DENIED_USER_STAYS);
-        is_revoked && self.decision() == Some(Decision::Acls)
     }
 
     /// Whether this finding names a copied ACL that blocks a producer in the target.

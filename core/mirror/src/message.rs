@@ -217,6 +217,8 @@ pub enum DryRunRequest {
     RemainingExclusions(String, Box<Mirror>, Box<MirrorOptions>, String),
     /// Lists what a new mirror would copy although the deleted mirror whose attempt it repeats has left it out.
     DroppedRestrictions(String, Box<Mirror>, Box<MirrorOptions>, LiftedRestrictions),
+    /// Lists the access that the source of the named mirror has ended, and that the target still gives.
+    RevokedAccess(String),
 }
 
 /// The restrictions of an earlier attempt that the operator lifts explicitly.

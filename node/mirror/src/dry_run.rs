@@ -36,6 +36,13 @@ impl MirrorService {
                 let selection = MirrorSelection::compile(&mirror, &options)?;
                 plan::dropped_restrictions(&image, &selection, &prepared.catalog, lifted)
             }
+            DryRunRequest::RevokedAccess(name) => {
+                let catalog =
+                    self.find_run(&name).and_then(|run| run.syncing.last_round.lock().catalog.clone());
+                catalog
+                    .map(|it| plan::revoked_access(&image, self.plan_context(), &name, &it))
+                    .unwrap_or_default()
+            }
             DryRunRequest::Pause(scope) => {
                 [vec![headline(&image, &scope, "pause")?], plan::pause(&image, &scope)?.1].concat()
             }

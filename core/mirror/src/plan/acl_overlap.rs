@@ -86,3 +86,8 @@ pub(super) fn enclosing<'a>(acls: &'a Acls, inner: &'a Acl) -> impl Iterator<Ite
 pub(super) fn is_contained(part: &Acl, acls: &Acls, permission: Permission) -> bool {
     enclosing(acls, part).any(|it| it.permission == permission && it.includes(part))
 }
+
+/// Whether `denial` denies a request that `grant` allows.
+pub(super) fn overrides(denial: &Acl, grant: &Acl) -> bool {
+    split_by_operation(denial).iter().any(|part| intersect(part, grant).is_some())
+}

@@ -12,7 +12,7 @@ use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding, REVOKED_GRANT_STAYS};
+use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::{SELECT_ALL, matches_acl};
 use highwater_core::metadata::CopiedRule;
@@ -26,7 +26,7 @@ pub(crate) fn compile_exclusion(text: &str) -> Option<Pattern> {
 }
 
 /// Whether both ACLs are grants, and `grant` allows every request that `part` allows.
-fn is_part_of_grant(part: &Acl, grant: &Acl) -> bool {
+pub(super) fn is_part_of_grant(part: &Acl, grant: &Acl) -> bool {
     [part, grant].iter().all(|acl| acl.permission == Permission::Allow)
         && narrower_by_name(grant, part) == Some(part)
         && grant.includes(part)
@@ -485,6 +485,7 @@ impl SyncDraft<'_> {
         topics: &TargetTopics,
         access: &AccessComparison<'_>,
     ) -> MirrorFinding {
+        const CAUSE: &str = "The source has removed this ACL, and it stays for the applications here";
         if acl.permission == Permission::Deny {
             let cause = "The source has removed this ACL, and it still protects this cluster";
             let sentence = format!("{cause}: {acl}. To lift that protection, run `highwater acl remove`.");
@@ -500,9 +501,7 @@ impl SyncDraft<'_> {
             return MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls);
         }
         let exposed = topics.exposed_by(self.image(), acl);
-        let sentence = format!(
-            "{REVOKED_GRANT_STAYS}: {acl}. If none of them needs it, `highwater acl remove` ends it."
-        );
+        let sentence = format!("{CAUSE}: {acl}. If none of them needs it, `highwater acl remove` ends it.");
         if exposed.is_empty() {
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
             let needs_decision =

@@ -17,7 +17,7 @@ use super::format_name_list;
 use super::history::source_record;
 use crate::catalog::fence_acl;
 use crate::decision::Decision;
-use crate::finding::{DENIED_USER_STAYS, FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
+use crate::finding::{FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use highwater_core::metadata::{CopiedRule, Record, SourceRecord};
 use highwater_core::security::{
@@ -532,10 +532,8 @@ impl SyncDraft<'_> {
     /// Reports a `denial` that is withheld entirely, because it would block applications in the target.
     fn lockout_denial_finding(&self, denial: &Acl, topics: &TargetTopics) -> MirrorFinding {
         let remedy = self.withheld_denial_remedy();
-        let effect = if self.may_dismiss_user(denial, topics) { DENIED_USER_STAYS } else { "" };
-        let sentence = format!(
-            "This ACL would shut applications out here, so it is not copied: {denial}.{effect} {remedy}."
-        );
+        let sentence =
+            format!("This ACL would shut applications out here, so it is not copied: {denial}. {remedy}.");
         acl_difference_finding(denial, topics, sentence)
     }
 

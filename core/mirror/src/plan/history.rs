@@ -17,7 +17,7 @@ use highwater_core::metadata::{
     CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
     SourceRecord, ValueOwner,
 };
-use highwater_core::security::{Permission, ResourceType};
+use highwater_core::security::{Acl, Permission, ResourceType};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of source clusters that have a mirror or a history.
@@ -404,6 +404,21 @@ pub(super) fn inherited_rules(
         _ => value_key(rule).is_none_or(|key| !own_keys.contains(&key)),
     });
     rules
+}
+
+/// Returns the ACLs that any mirror of the source has copied, or has seen in both clusters.
+pub(super) fn recorded_acls<'a>(
+    image: &'a MetadataImage,
+    name: &'a str,
+    cluster_id: &'a str,
+) -> SortedSet<&'a Acl> {
+    let mirrors = image.mirrors();
+    let of_mirrors = mirrors.siblings(name).chain([name]).flat_map(|it| mirrors.rules_of(it));
+    let acls = of_mirrors.chain(mirrors.history().rules_of(cluster_id)).filter_map(|rule| match rule {
+        CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl),
+        _ => None,
+    });
+    acls.collect()
 }
 
 /// Returns the owner and name of the quota or group setting that `rule` records, if any.

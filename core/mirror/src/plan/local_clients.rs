@@ -3,8 +3,7 @@
 //! Such an ACL names no topic, so only the target's own grants show whom it would affect.
 
 use super::acl_narrowing::is_administrative;
-use super::acl_overlap::{enclosing, intersect, shares_user, split_by_operation};
-use super::consumers::WILDCARD_PRINCIPAL;
+use super::acl_overlap::{enclosing, overrides, shares_user};
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::decision::Decision;
@@ -73,15 +72,6 @@ impl SyncDraft<'_> {
                 .any(|acl| shares_user(acl, denial) && is_grant_for_retired_topic(acl))
     }
 
-    /// Whether `denial` locks out one user who keeps access to a migrated cluster. A denial for all users is part of a
-    /// cutover, but one user may have been dismissed.
-    pub(super) fn may_dismiss_user(&self, denial: &Acl, topics: &TargetTopics) -> bool {
-        let is_overridden = |acl: &Acl| acl.permission == Permission::Allow && overrides(denial, acl);
-        topics.has_topic_in_use()
-            && denial.principal != WILDCARD_PRINCIPAL
-            && (self.is_open_to_everybody(denial) || self.image().security().acls.iter().any(is_overridden))
-    }
-
     /// Whether `denial` overrides access that no mirror of this source has granted.
     fn restricts_local_access(
         &self,
@@ -100,9 +90,4 @@ impl SyncDraft<'_> {
         (has_applications && self.is_open_to_everybody(denial))
             || acls.iter().filter(is_local_grant).any(|grant| overrides(denial, grant))
     }
-}
-
-/// Whether `denial` denies a request that `grant` allows.
-fn overrides(denial: &Acl, grant: &Acl) -> bool {
-    split_by_operation(denial).iter().any(|part| intersect(part, grant).is_some())
 }

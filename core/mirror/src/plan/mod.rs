@@ -24,6 +24,7 @@ mod open_topics;
 mod pausing;
 mod progress;
 mod registry;
+mod revoked_access;
 mod uncompared_acls;
 mod values;
 
@@ -49,6 +50,7 @@ pub use open_topics::OpenCopies;
 pub use pausing::{TruncationContext, is_tiered, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 pub use registry::{confirm_registry, forget_registry, record_registry};
+pub use revoked_access::revoked_access;
 pub use uncompared_acls::local_acl_notes;
 
 use crate::message::{MirrorRejection, MirrorScope};

@@ -3,20 +3,15 @@
 
 use super::acls::is_fence;
 use super::format_name_list;
-use highwater_core::metadata::{CopiedRule, MetadataImage};
+use super::history::recorded_acls;
+use highwater_core::metadata::MetadataImage;
 use highwater_core::security::Permission;
-use highwater_core::sorted::SortedSet;
 
 /// Describes the ACLs that were added in the target, and the copied denials that were deleted there.
 pub fn local_acl_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let mirrors = image.mirrors();
     let Some(mirror) = mirrors.get(name).filter(|it| it.should_copy_rules) else { return Vec::new() };
-    let of_mirrors = mirrors.siblings(name).chain([name]).flat_map(|it| mirrors.rules_of(it));
-    let rules = of_mirrors.chain(mirrors.history().rules_of(&mirror.cluster_id));
-    let of_source = SortedSet::from_iter(rules.filter_map(|rule| match rule {
-        CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl),
-        _ => None,
-    }));
+    let of_source = recorded_acls(image, name, &mirror.cluster_id);
     let acls = &image.security().acls;
     let added = Vec::from_iter(acls.iter().filter(|acl| !of_source.contains(acl)).map(ToString::to_string));
     let lifted = of_source

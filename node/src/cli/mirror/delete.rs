@@ -13,7 +13,7 @@ use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::decision::Decision;
 use highwater_mirror::deletion::DeletionImpact;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
-use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope};
+use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::{
     DELETED_TOPICS_PREFIX, HISTORY_SAVED_PREFIX, format_name_list, still_copying_rejection, unfence_command,
 };
@@ -116,7 +116,7 @@ async fn delete(client: &Client, args: &DeleteArgs) -> Result<Deleted, CliError>
     if !args.force
         && let Some(empty) = known.filter(|it| it.topics.is_empty())
     {
-        check_losses(args, empty, &impact, &all)?;
+        check_losses(client, args, empty, &impact, &all).await?;
     }
     let notes = send_deletion(client, args, &deleted).await?;
     deleted.found.notes.extend(notes);
@@ -172,7 +172,7 @@ async fn check_impact(
         impact.retain_affected_groups(status);
     }
     if !args.force {
-        check_losses(args, status, &impact, all)?;
+        check_losses(client, args, status, &impact, all).await?;
     }
     if !args.force
         && let Err(refusal) = check_no_consumers(client, copies).await
@@ -301,7 +301,8 @@ fn siblings<'a>(status: &'a MirrorStatus, all: &'a [MirrorStatus]) -> impl Itera
 }
 
 /// Refuses a deletion that needs `--force`. Lists every reason, because the flag overrides them all.
-fn check_losses(
+async fn check_losses(
+    client: &Client,
     args: &DeleteArgs,
     status: &MirrorStatus,
     impact: &DeletionImpact,
@@ -320,7 +321,7 @@ fn check_losses(
     }
     let is_last_to_compare_acls = siblings(status, all).all(|it| !it.mirror.should_copy_rules);
     if is_last_to_compare_acls && !args.keep_revoked_grants {
-        reasons.extend(revoked_grants_reason(status));
+        reasons.extend(revoked_access_reason(client, status).await?);
     }
     let has_only_writable_topics = !status.topics.is_empty() && status.copies().is_empty();
     reasons.extend((args.delete_topics && has_only_writable_topics).then(|| no_copies_reason(status)));
@@ -373,15 +374,13 @@ fn revoked_administrators_reason(status: &MirrorStatus) -> Option<String> {
     (!causes.is_empty()).then(|| causes.join("\n  "))
 }
 
-/// Names the grants that only the source has revoked. It may have either cleaned up or dismissed their users, and nothing
-/// reports them once no mirror compares the ACLs.
-fn revoked_grants_reason(status: &MirrorStatus) -> Option<String> {
-    let revoked = status.findings().into_iter().filter(MirrorFinding::is_revoked_grant);
-    let causes = Vec::from_iter(revoked.map(|it| it.without_decision().to_string()));
-    let causes = section("revoked or denied only at the source", &causes).trim_end().replace('\n', "\n    ");
-    (!causes.is_empty()).then(|| {
+/// Names the access that only the source has revoked or denied. A controller of an earlier release reports none.
+async fn revoked_access_reason(client: &Client, status: &MirrorStatus) -> Result<Option<String>, CliError> {
+    let causes = controller::dry_run_notes(client, DryRunRequest::RevokedAccess(status.name.clone())).await?;
+    let causes = section("access that only the source has ended", &causes).trim_end().replace('\n', "\n    ");
+    Ok((!causes.is_empty()).then(|| {
         format!("End this access here if its users have left, or keep it with --keep-revoked-grants.{causes}")
-    })
+    }))
 }
 
 /// Names the topics of earlier stages that lack records of the source. Nothing reports them once the source has no mirror.

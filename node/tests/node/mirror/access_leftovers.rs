@@ -334,3 +334,22 @@ fn deleting_the_last_mirror_needs_a_decision_about_a_denied_user_but_not_about_a
         new.run_ok("mirror delete old");
     });
 }
+
+#[test]
+fn deleting_the_last_mirror_also_checks_the_grants_that_both_clusters_had() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        for cluster in [old, new] {
+            cluster.run_ok("acl allow --user ann --user bob --operation read --topic orders");
+        }
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.run_ok("acl remove --user ann --user bob");
+        new.run_ok("mirror create old --exclude-acls bob");
+        let refusal = new.assert_output("mirror delete old", 1, "User:ann");
+        assert!(!refusal.contains("User:bob"), "{refusal}");
+        let remedy = refusal.split('`').find_map(|it| it.strip_prefix("highwater acl remove")).unwrap();
+        new.run_ok(&format!("acl remove{}", remedy.replace('\'', "")));
+        new.run_ok("mirror delete old");
+    });
+}

@@ -23,7 +23,7 @@ fn a_denial_for_all_topics_protects_a_later_stage_from_the_start() {
         assert!(!new.run_ok("mirror verify old").contains("acl remove"));
         new.assert_output("mirror promote old", 1, "--accept acls");
         new.run_ok("mirror promote old --accept acls");
-        new.run_ok("mirror delete old");
+        new.run_ok("mirror delete old --keep-revoked-grants");
         new.assert_output(&format!("{explain} secret"), 0, "lacks the read");
     });
 }

@@ -132,7 +132,7 @@ fn excluding_a_denied_user_does_not_open_a_later_stage() {
             if is_same_mirror {
                 start_stage(old, new, "refunds");
             } else {
-                new.run_ok("mirror delete old");
+                new.run_ok("mirror delete old --keep-revoked-grants");
             }
             start_stage(old, new, "refunds --exclude-acls ann");
             if is_same_mirror {
