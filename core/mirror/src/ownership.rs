@@ -231,7 +231,8 @@ impl TargetTopics {
         self.has_promoted_topic || self.has_unattributed_promotion()
     }
 
-    const fn has_unattributed_promotion(&self) -> bool {
+    /// Whether a topic exists that was promoted from a source that the metadata no longer names.
+    pub(crate) const fn has_unattributed_promotion(&self) -> bool {
         !self.forgotten_promotions.is_empty()
     }
 

@@ -209,7 +209,7 @@ impl SyncDraft<'_> {
         topics: &TargetTopics,
         access: &AccessComparison<'_>,
     ) -> Option<MirrorFinding> {
-        if topics.should_follow_after_failover() {
+        if topics.should_follow_after_failover() && !topics.has_unattributed_promotion() {
             return None;
         }
         let reopens_topic = |revoked: &Acl| {
@@ -265,7 +265,8 @@ impl SyncDraft<'_> {
         } else {
             "moved in an earlier stage"
         };
-        if opened.is_empty() || topics.is_declared_standby() {
+        // A standby follows the source in everything, unless it also serves a migration that it has forgotten.
+        if opened.is_empty() || (topics.is_declared_standby() && !topics.has_unattributed_promotion()) {
             return None;
         }
         let mut sentence = format!(

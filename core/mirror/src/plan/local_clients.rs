@@ -13,8 +13,8 @@ use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 
 impl SyncDraft<'_> {
-    /// Returns a finding if the new `grant` would make its user an administrator of topics that did not come from the
-    /// source. An administrator can open any topic.
+    /// Returns a finding if the new `grant` would make its user an administrator of topics that no mirror of the source
+    /// has. An administrator can open any topic.
     pub(super) fn local_administrator_finding(
         &self,
         grant: &Acl,
@@ -23,11 +23,21 @@ impl SyncDraft<'_> {
         let adds_access = is_administrative(grant)
             && Authorizer::from_config(self.context.static_config).is_some()
             && !self.is_open_to_everybody(grant);
-        (adds_access && topics.may_have_own_applications()).then(|| {
+        if !adds_access {
+            return None;
+        }
+        let mut protected = topics.live_topics(self.image(), &self.mirror.cluster_id);
+        protected.retain(|name| topics.is_of_earlier_stage(name));
+        if topics.is_declared_standby() {
+            protected.extend(topics.forgotten_promotions());
+        } else {
+            protected.extend(topics.names(TopicOrigin::Unrelated));
+        }
+        (!protected.is_empty()).then(|| {
             let sentence = format!(
-                "This ACL is not copied, because its user could then administer {}, which did not come from this \
-                 source: {grant}. `highwater acl allow` sets it here.",
-                format_name_list(&Vec::from_iter(topics.names(TopicOrigin::Unrelated)))
+                "This ACL is not copied, because its user could then administer {}, which this cluster controls: \
+                 {grant}. `highwater acl allow` sets it here.",
+                format_name_list(&protected)
             );
             MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
         })

@@ -449,3 +449,25 @@ fn a_grant_that_was_set_and_revoked_between_the_stages_of_one_mirror_stays_revok
         assert!(!new.run_ok("acl list").contains("contractor"));
     });
 }
+
+#[test]
+fn a_later_mirror_adds_no_administrator_even_as_a_standby_of_a_forgotten_source() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --cluster");
+        old.run_ok("acl allow --user bob --operation read --topic * --group reports");
+        complete_stage(old, new, "orders");
+        new.run_ok("acl remove --user bob");
+        old.run_ok("acl allow --user eve --operation alter --cluster");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 1, "could then administer orders");
+        new.run_ok("mirror delete old --delete-topics --execute");
+
+        let cluster_id = old.json("cluster nodes")["cluster_id"].as_str().unwrap().to_owned();
+        new.run_ok(&format!("mirror forget {cluster_id} --execute"));
+        new.run_ok(&format!("mirror create old --from {} --topics refunds --standby", old.address));
+        new.assert_output("mirror verify old", 1, "would also open orders");
+        let acls = new.run_ok("acl list");
+        assert!(!acls.contains("eve") && !acls.contains("bob"), "{acls}");
+    });
+}
