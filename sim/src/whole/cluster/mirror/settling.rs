@@ -120,11 +120,16 @@ impl ClusterPair {
         status: &MirrorStatus,
     ) -> Result<Vec<(MirrorPartition, MirrorStop)>, String> {
         let mut stops = Vec::new();
+        let mut missing_partition = None;
         for topic_partition in self.source.mirror_partitions() {
             let topic = status.topics.iter().find(|topic| topic.name == topic_partition.0);
             let partition = topic.and_then(|topic| topic.partitions.get(topic_partition.1 as usize));
-            let report = partition.and_then(|partition| partition.report.as_ref());
-            let report = report.ok_or_else(|| {
+            // While a copy has diverged, the mirror may withhold new partitions until the operator truncates it.
+            let Some(partition) = partition else {
+                missing_partition = Some(topic_partition);
+                continue;
+            };
+            let report = partition.report.as_ref().ok_or_else(|| {
                 format!("no broker reports on {topic_partition:?}; {:?}", status.sync_failure)
             })?;
             match &report.state {
@@ -141,6 +146,9 @@ impl ClusterPair {
             }
         }
         if stops.is_empty() {
+            if let Some(partition) = missing_partition {
+                return Err(format!("the target lacks {partition:?}; {:?}", status.sync_failure));
+            }
             self.check_metadata_copied()?;
         }
         Ok(stops)
