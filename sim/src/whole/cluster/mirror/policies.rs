@@ -77,6 +77,12 @@ pub(super) fn quota_request(
     wire::AlterClientQuotasRequest { entries, validate_only: false }
 }
 
+/// Returns a request that sets or removes the one quota that changes during the migration.
+pub(super) fn migration_quota_request(rate: Option<f64>) -> wire::AlterClientQuotasRequest {
+    let entity = QuotaEntity(vec![("user".to_owned(), Some("bob".to_owned()))]);
+    quota_request(&entity, "producer_byte_rate", rate)
+}
+
 /// Writes one record, and retries until the broker either accepts it or denies the permission. Returns whether
 /// the broker accepted it.
 pub(super) async fn may_write(client: &mut SimClient, name: &str) -> bool {
@@ -206,15 +212,12 @@ impl ClusterPair {
 
 /// Changes ACLs, a quota and topic settings at the source during the fault stage. Does not retry a failed change.
 async fn change_policies(mut client: SimClient, migration: Arc<MigrationContext>) {
-    let entity = QuotaEntity(vec![("user".to_owned(), Some("bob".to_owned()))]);
     while migration.is_before(MigrationStage::Settling) {
         client.sleep_between(100, 1000).await;
         match client.rng.below(4) {
             0 => {
                 let rate = *client.rng.pick(&[None, Some(1000.0), Some(2000.5)]);
-                client
-                    .send(RequestTarget::Controller, &quota_request(&entity, "producer_byte_rate", rate))
-                    .await;
+                client.send(RequestTarget::Controller, &migration_quota_request(rate)).await;
             }
             1 => {
                 let name = *client.rng.pick(&["segment.ms", "max.message.bytes"]);

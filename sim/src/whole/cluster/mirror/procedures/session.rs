@@ -1,8 +1,8 @@
 //! The operator of a procedure: its mirror commands, and its model of what the target must have.
 
 use super::super::history::{ClusterSide, MigrationContext, MirrorPartition};
-use super::super::operator;
-use super::super::policies::{acl_difference, acls_of};
+use super::super::policies::{acl_difference, acls_of, migration_quota_request};
+use super::super::{TOPICS, operator};
 use super::findings::{ExpectedFindings, matches_pattern};
 use super::{Checked, Mismatch, NodeAction, PendingAction, RetryDeadline, check_equal};
 use crate::whole::client::{RequestTarget, SimClient};
@@ -111,6 +111,9 @@ impl OperatorSession {
         for (name, _) in self.image(ClusterSide::Target).await.mirrors().iter() {
             self.command(MirrorControlRequest::Delete { name: name.to_owned(), delete_topics: true }).await?;
         }
+        if self.migration.features.has_migration {
+            self.remove_migration().await?;
+        }
         for side in [ClusterSide::Source, ClusterSide::Target] {
             let acls = Vec::from_iter(acls_of(&*self.image(side).await));
             if side == ClusterSide::Target && !self.migration.features.has_authorizer(side) {
@@ -125,6 +128,20 @@ impl OperatorSession {
         }
         self.forget_source().await?;
         sleep(SETTLING_TIME).await;
+        Ok(())
+    }
+
+    /// Removes the migration's promoted topics and its quota. Even after `mirror forget`, they would make the next mirror
+    /// withhold changes that the models of the procedures expect.
+    async fn remove_migration(&mut self) -> Checked {
+        for topic in TOPICS {
+            if self.image(ClusterSide::Target).await.topic(topic).is_some() {
+                self.delete_topic(ClusterSide::Target, topic).await?;
+            }
+        }
+        for side in [ClusterSide::Source, ClusterSide::Target] {
+            self.alter_quota(side, migration_quota_request(None)).await?;
+        }
         Ok(())
     }
 
