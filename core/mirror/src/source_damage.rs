@@ -1,13 +1,15 @@
 //! Recognizes a source that has lost its data, for example because it restarted with an empty or an old disk.
 //!
-//! Such a source has the same cluster id, so its missing ACLs, quotas and subjects look like an operator's deletions.
+//! Such a source has the same cluster id, so its missing ACLs, quotas, subjects and offsets look like an operator's deletions.
 //! Following them would destroy the standby when it is needed. Only the copied logs show the difference.
 
-use crate::finding::DAMAGE_SUSPECTED;
+use crate::finding::{DAMAGE_SUSPECTED, FindingVerdict, MirrorFinding};
+use crate::message::GroupOffsets;
 use crate::plan::{format_name_list, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::status::{MirrorStop, PartitionReports};
-use highwater_core::ids::{TopicId, TopicPartition};
+use highwater_core::coordinator::group::MirroredGroupStatus;
+use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SourceRecord, Topic};
 use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -79,6 +81,34 @@ impl SourceDamage {
         !self.rewound_topics.is_empty() || (self.has_lost_all_topics && is_removal)
     }
 
+    /// Removes from `changes` the offsets that would rewind or delete those of the target's `groups`, if the source may
+    /// have an old disk. Its offsets are then outdated even in the topics that have lost no record.
+    pub fn withhold_rewinds(
+        &self,
+        mirror: &str,
+        changes: &mut Vec<GroupOffsets>,
+        groups: &SortedMap<String, MirroredGroupStatus>,
+    ) -> Option<MirrorFinding> {
+        if self.rewound_topics.is_empty() {
+            return None;
+        }
+        let mut affected = Vec::new();
+        for change in changes.iter_mut().filter(|change| has_rewind(change, groups)) {
+            let group = groups.get(&change.group);
+            change.offsets.retain(|(partition, offset, _)| !is_rewind(group, *partition, *offset));
+            affected.push(change.group.clone());
+        }
+        changes.retain(|change| !change.offsets.is_empty());
+        (!affected.is_empty()).then(|| {
+            let sentence = format!(
+                "These groups keep their offsets here, although the source has lower ones or none: {}. {}",
+                format_name_list(&affected),
+                self.explanation(mirror)
+            );
+            MirrorFinding::new(FindingVerdict::Differs, sentence)
+        })
+    }
+
     /// Returns the sentences that explain why a mirror does not follow the source, and how to end that.
     pub(crate) fn explanation(&self, mirror: &str) -> String {
         let (evidence, topics) = if self.rewound_topics.is_empty() {
@@ -93,6 +123,18 @@ impl SourceDamage {
             format_name_list(&Vec::from_iter(topics))
         )
     }
+}
+
+/// Whether `change` would rewind or delete an offset of one of the target's `groups`.
+pub fn has_rewind(change: &GroupOffsets, groups: &SortedMap<String, MirroredGroupStatus>) -> bool {
+    let group = groups.get(&change.group);
+    change.offsets.iter().any(|(partition, offset, _)| is_rewind(group, *partition, *offset))
+}
+
+/// Whether `offset` is below the one that `group` has in `partition`. That includes the offset that stands for a removal.
+fn is_rewind(group: Option<&MirroredGroupStatus>, partition: TopicPartition, offset: Offset) -> bool {
+    let topic = group.and_then(|group| group.topics.get(&partition.topic_id));
+    topic.and_then(|topic| topic.offsets.get(&partition.partition)).is_some_and(|current| offset < current.0)
 }
 
 /// Whether `rule` records a copied quota or group setting.

@@ -21,6 +21,7 @@ use highwater_mirror::plan;
 use highwater_mirror::promotion::earlier_stage_topics;
 use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::MirrorSelection;
+use highwater_mirror::source_damage::has_rewind;
 use highwater_mirror::status::PartitionReports;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
@@ -185,6 +186,12 @@ pub(crate) async fn sync_offsets(
     );
     compared.unsettled_groups.extend(target.deselected_groups(selection));
 
+    if image.mirrors().is_standby(&run.name)
+        && compared.changes.iter().any(|it| has_rewind(it, readable_groups))
+    {
+        let damage = mirrors.source_damage(run).await?;
+        compared.findings.extend(damage.withhold_rewinds(&run.name, &mut compared.changes, readable_groups));
+    }
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
     rollback::sync_saved_offsets(mirrors, target, source_groups).await?;

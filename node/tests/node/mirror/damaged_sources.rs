@@ -1,6 +1,7 @@
 //! A source that has lost data must not destroy the ACLs of its standby.
 
-use super::harness::{Operator, start_with_acls, with_pair, with_test_settings};
+use super::harness::{Operator, eventually, start_with_acls, with_pair, with_test_settings};
+use super::waves::{commit, committed, create_orders};
 use crate::broker::harness::{Broker, Serve};
 use crate::ports::stable_address;
 use std::path::Path;
@@ -147,4 +148,33 @@ fn a_restarted_standby_still_reports_that_the_source_denied_all_writes() {
     target.stop_cleanly();
     let _target = serve(dir.path(), &address);
     new.assert_output("mirror failover old", 0, "Only the source has added this ACL: deny write on topic");
+}
+
+#[test]
+fn an_old_disk_rewinds_no_offset_of_a_standby_in_an_intact_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let [current, earlier] = ["current", "earlier"].map(|name| dir.path().join(name));
+    let address = stable_address();
+    let source = serve(&current, &address);
+    let target = start_with_acls();
+    let old = Operator::at(&address);
+    let new = Operator::at(target.address());
+    create_orders(&old, 2);
+    old.run_ok("topic create clicks --partitions 1");
+    old.run_ok(ALLOW_OPERATOR);
+    source.stop_cleanly();
+    assert!(Command::new("cp").arg("-R").args([&current, &earlier]).status().unwrap().success());
+    let source = serve(&current, &address);
+    old.produce("clicks", 0..5);
+    commit(&old, 8);
+    old.run_ok("group reset-offsets shipping --topic orders --to-offset 4 --execute");
+    create_standby(&old, &new);
+
+    source.kill();
+    let _source = serve(&earlier, &address);
+    new.until("mirror status", "the source has lower ones or none: billing, shipping");
+    assert_eq!(committed(&new), 8);
+    new.until("mirror status", "from offset 0 on");
+    new.run_ok("mirror resume old --truncate --execute");
+    eventually("offset 2", || format!("offset {}", committed(&new)));
 }
