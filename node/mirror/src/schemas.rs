@@ -280,12 +280,19 @@ pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun
 /// - One of its topics is not writable on the target yet.
 /// - Another mirror of the same source has such a topic, and copies no registry itself.
 pub(crate) fn should_copy_schemas(image: &MetadataImage, mirror: &str) -> bool {
-    let all_mirrors = image.mirrors();
-    let has_copies = |name: &str| all_mirrors.topics_of(name).any(|(_, copy)| !copy.phase.is_writable());
-    let relies_on_this =
-        |name: &str| all_mirrors.get(name).is_some_and(|it| it.schemas_url.is_none()) && has_copies(name);
-    let has_no_topic = all_mirrors.topics_of(mirror).next().is_none();
-    has_no_topic || has_copies(mirror) || all_mirrors.siblings(mirror).any(relies_on_this)
+    let has_no_topic = image.mirrors().topics_of(mirror).next().is_none();
+    has_no_topic || has_copies(image, mirror) || dependent_siblings(image, mirror).next().is_some()
+}
+
+/// Iterates over the other mirrors of the source that are copying topics, and copy no registry themselves.
+fn dependent_siblings<'a>(image: &'a MetadataImage, mirror: &'a str) -> impl Iterator<Item = &'a str> {
+    let mirrors = image.mirrors();
+    let lacks_registry = |name: &str| mirrors.get(name).is_some_and(|it| it.schemas_url.is_none());
+    mirrors.siblings(mirror).filter(move |name| lacks_registry(name) && has_copies(image, name))
+}
+
+fn has_copies(image: &MetadataImage, mirror: &str) -> bool {
+    image.mirrors().topics_of(mirror).any(|(_, copy)| !copy.phase.is_writable())
 }
 
 /// Requests a full copy of the source's schema registry that starts after `time`, so that the target has the
@@ -472,10 +479,15 @@ fn publish_report(
     state.last_copy = Some((started_at, started_at.elapsed()));
 }
 
-/// Whether the mirror exists and may copy schemas. A paused mirror copies them only at a command's request.
+/// Whether the mirror exists and may copy schemas. A paused mirror copies them only at a command's request, or for a
+/// running mirror whose records need them.
 fn can_copy_now(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
-    image.mirrors().get(&run.name).is_some_and(|it| !it.is_paused || run.schemas.state.lock().is_requested())
+    let is_running = |name: &str| image.mirrors().get(name).is_some_and(|it| !it.is_paused);
+    let is_needed = is_running(&run.name)
+        || run.schemas.state.lock().is_requested()
+        || dependent_siblings(&image, &run.name).any(is_running);
+    is_needed && image.mirrors().get(&run.name).is_some()
 }
 
 #[cfg(test)]

@@ -214,19 +214,27 @@ impl SyncDraft<'_> {
 
     /// Records the ACLs that both clusters have as copied, so that a standby follows their removal even if it had them
     /// first, as after a failback. Omits grants on the cluster, which the operator and the nodes may depend on.
+    /// Also takes over the ACLs that other mirrors have copied while one of those is paused and cannot remove them.
     fn adopt_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
+        let mirrors = self.image().mirrors();
+        let has_paused_sibling =
+            mirrors.siblings(self.name).filter_map(|name| mirrors.get(name)).any(|it| it.is_paused);
         for acl in source_acls {
             if self.mirror.is_paused || self.is_full() {
                 break;
             }
             let rule = CopiedRule::Acl(acl.clone());
-            let is_tracked = self.copied_rules.contains(&rule) || self.copied_by_siblings.contains(&rule);
+            let is_of_sibling = self.copied_by_siblings.contains(&rule);
+            let is_tracked = self.copied_rules.contains(&rule) || (is_of_sibling && !has_paused_sibling);
             if is_tracked || !self.image().security().acls.contains(acl) {
                 continue;
             }
             let is_cluster_grant =
                 acl.resource_type == ResourceType::Cluster && acl.permission == Permission::Allow;
-            if !is_cluster_grant && !is_plain_fence(acl) && topics.owner(acl) == AclOwner::Source {
+            if (is_of_sibling || !is_cluster_grant)
+                && !is_plain_fence(acl)
+                && topics.owner(acl) == AclOwner::Source
+            {
                 self.records.push(self.rule_record(rule, true));
             }
         }

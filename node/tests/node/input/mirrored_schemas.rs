@@ -669,6 +669,17 @@ fn a_standby_keeps_its_ids_apart_when_its_source_migrates_from_a_third_cluster()
 }
 
 #[test]
+fn a_paused_mirror_copies_the_schemas_that_a_running_one_needs() {
+    let [source, target] = [broker(), broker()];
+    source.run("topic create orders --partitions 1").ok();
+    target.run(&format!("mirror create records --from {} --wait", source.address)).ok();
+    mirror(&source, &target, "100ms");
+    target.run("mirror pause old").ok();
+    register(&source, "orders-value", "\"int\"");
+    until("the schema is copied", || !ids(&target, "orders-value").is_empty());
+}
+
+#[test]
 fn a_poll_finds_the_first_id_after_a_gap() {
     let [old, main, standby] = [broker(), broker(), broker()];
     register(&old, "orders-value", "\"int\"");

@@ -102,3 +102,24 @@ fn a_deleted_copy_returns_to_its_own_mirror_while_that_selects_it() {
         assert!(new.run_ok("mirror create old --wait").contains("orders, refunds"));
     });
 }
+
+#[test]
+fn a_standby_applies_the_revocations_of_a_paused_mirror() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        old.run_ok("acl allow --user ANONYMOUS --user ann --operation all --topic * --group * --cluster");
+        for topic in ["orders", "refunds"] {
+            new.run_ok(&format!(
+                "mirror create m-{topic} --from {} --topics {topic} --standby --wait",
+                old.address
+            ));
+        }
+        new.run_ok("mirror pause m-orders");
+        new.run_ok("mirror verify m-refunds");
+        old.run_ok("acl remove --user ann");
+        new.run_ok("mirror verify m-refunds");
+        assert!(!new.run_ok("acl list").contains("ann"));
+        new.run_ok("mirror resume m-orders");
+        new.run_ok("mirror verify m-orders");
+    });
+}
