@@ -80,7 +80,12 @@ pub fn findings_for_groups(
             text += &list_offsets("Its offsets are now", current);
         }
         let finding = MirrorFinding::for_topic(verdict, &topic.name, text);
+        // A standby has no `--accept`, so an exclusion is the operator's decision to keep the offsets.
+        let is_excluded =
+            !selection.is_group_selected(&key.group) && !selection.is_group_unmatched(&key.group);
+        let is_decided = is_excluded && image.mirrors().is_standby(mirror);
         let needs_decision = is_copying(image, topic)
+            && !is_decided
             && match state {
                 SavedOffsetsState::Pending | SavedOffsetsState::Restored => {
                     !offsets_ahead(image, key, saved).is_empty()

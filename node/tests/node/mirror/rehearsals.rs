@@ -320,3 +320,18 @@ fn a_failover_from_a_reachable_source_includes_what_has_changed_since_the_last_r
         new.assert_output("mirror failover old", 0, "failed over: orders, refunds");
     });
 }
+
+#[test]
+fn excluding_a_group_keeps_its_restored_offsets_on_a_standby() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 8);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        let create = format!("mirror create old --from {} --standby --interval 100ms --wait", old.address);
+        new.assert_output(&create, 1, "got its offsets from the deleted copy back");
+        new.run_ok("mirror create old --exclude-groups billing");
+        new.run_ok("mirror verify old");
+        assert_eq!(committed(new), 8);
+    });
+}
