@@ -156,7 +156,7 @@ impl SyncDraft<'_> {
     }
 
     /// Whether a mirror with `--no-acls` is copying `topic`.
-    fn is_copied_without_acls(&self, topic: &str) -> bool {
+    pub(super) fn is_copied_without_acls(&self, topic: &str) -> bool {
         let mirrors = self.image().mirrors();
         let copy = self.image().topic(topic).and_then(|it| mirrors.topic(it.id));
         copy.and_then(|copy| mirrors.get(&copy.mirror)).is_some_and(|mirror| !mirror.should_copy_rules)

@@ -484,9 +484,11 @@ impl SyncDraft<'_> {
         consumers: &MigratedConsumers,
         is_first_copy: bool,
     ) -> (Vec<Acl>, Option<MirrorFinding>) {
-        let [copied, promoted] =
+        let [mut copied, promoted] =
             [TopicOrigin::Copied, TopicOrigin::Promoted].map(|origin| topics.covered_by(acl, origin));
-        let unrelated = local_topics(acl, topics);
+        // The operator sets the ACLs of a copy with `--no-acls`, like those of the target's own topics.
+        let mut unrelated = local_topics(acl, topics);
+        unrelated.extend(copied.extract_if(.., |name| self.is_copied_without_acls(name)));
         let is_topic_acl = acl.resource_type == ResourceType::Topic;
         let blocks_consumers = consumers.is_any_blocked_by(acl);
         let blocks_applications = blocks_consumers
@@ -573,7 +575,9 @@ impl SyncDraft<'_> {
             let parts = topics.covered_by(acl, origin).into_iter().map(|topic| narrow_to_topic(acl, topic));
             narrowed.extend(parts.filter(|part| {
                 self.image().security().acls.contains(part)
-                    || (is_needed && !consumers.is_any_blocked_by(part))
+                    || (is_needed
+                        && !consumers.is_any_blocked_by(part)
+                        && !self.is_copied_without_acls(&part.name))
             }));
         }
         narrowed

@@ -90,7 +90,8 @@ impl SyncDraft<'_> {
         topics: &TargetTopics,
     ) -> bool {
         let acls = &self.image().security().acls;
-        let has_applications = topics.may_have_own_applications();
+        let has_applications = topics.may_have_own_applications()
+            || topics.names(TopicOrigin::Copied).any(|name| self.is_copied_without_acls(name));
         // Without applications of its own, the target has a grant of the source only for the source's clients.
         let is_local_grant = |acl: &&Acl| {
             acl.permission == Permission::Allow

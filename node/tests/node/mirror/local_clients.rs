@@ -73,3 +73,19 @@ fn a_standby_does_not_block_the_clients_of_a_rescued_topic() {
         }
     });
 }
+
+#[test]
+fn a_second_mirror_does_not_block_the_clients_of_a_copy_without_acls() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders refunds");
+        for cluster in [old, new] {
+            cluster.run_ok("acl allow --user ANONYMOUS --user shop --operation all --topic * --group cart");
+        }
+        start_stage(old, new, "orders --no-acls");
+        old.run_ok("acl deny --user shop --operation read --topic orders --topic * --group cart");
+        new.run_ok(&format!("mirror create second --from {} --topics refunds --wait", old.address));
+        let acls = new.run_ok("acl list");
+        let denials = Vec::from_iter(acls.lines().filter(|line| line.contains("deny")));
+        assert!(denials.len() == 1 && denials[0].contains("refunds"), "{acls}");
+    });
+}
