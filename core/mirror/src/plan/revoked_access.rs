@@ -5,6 +5,7 @@
 //! why the mirror has kept it, because nothing reports the difference after the deletion.
 
 use super::acl_access::removal_command;
+use super::acl_narrowing::controls_administration;
 use super::acl_overlap::{enclosing, is_contained, overrides, split_by_operation};
 use super::acl_stages::{compile_exclusion, is_part_of_grant};
 use super::consumers::WILDCARD_PRINCIPAL;
@@ -16,7 +17,7 @@ use highwater_core::metadata::{MetadataImage, PlanContext};
 use highwater_core::security::{Acl, Acls, Authorizer, Permission, ResourceType};
 
 /// Describes each grant that only the source has revoked, and each user that only the source denies, with the command
-/// that ends the access. Returns nothing unless a topic of the source is writable in the target.
+/// that ends the access.
 pub fn revoked_access(
     image: &MetadataImage,
     context: PlanContext<'_>,
@@ -29,9 +30,6 @@ pub fn revoked_access(
     else {
         return Vec::new();
     };
-    if !topics.has_topic_in_use() {
-        return Vec::new();
-    }
     let target = &image.security().acls;
     let recorded = recorded_acls(image, name, &catalog.cluster_id);
     let mirrors = image.mirrors();
@@ -40,7 +38,9 @@ pub fn revoked_access(
         mirrors.history().acl_exclusions(&catalog.cluster_id).chain([options.excluded_acls.as_str()]);
     let exclusions = Vec::from_iter(patterns.filter_map(compile_exclusion));
     // An exclusion declares that the target controls the ACL.
-    let is_compared = |acl: &Acl| !exclusions.iter().any(|pattern| matches_acl(pattern, acl));
+    let is_compared = |acl: &Acl| {
+        outlives_copies(acl, &topics) && !exclusions.iter().any(|pattern| matches_acl(pattern, acl))
+    };
 
     let is_revoked = |grant: &Acl| {
         grant.permission == Permission::Allow
@@ -65,6 +65,14 @@ pub fn revoked_access(
             denied.map(|denial| format!("Only the source has {denial}. `highwater acl deny` sets it here.")),
         )
         .collect()
+}
+
+/// Whether `acl` still decides about access to records once the copies are deleted. The next mirror of the source updates
+/// any other ACL before it copies a topic.
+fn outlives_copies(acl: &Acl, topics: &TargetTopics) -> bool {
+    topics.has_topic_in_use()
+        || controls_administration(acl)
+        || !topics.covered_by(acl, TopicOrigin::Unrelated).is_empty()
 }
 
 /// Whether `acls` allow any request that `denial` denies.

@@ -353,3 +353,18 @@ fn deleting_the_last_mirror_also_checks_the_grants_that_both_clusters_had() {
         new.run_ok("mirror delete old");
     });
 }
+
+#[test]
+fn abandoning_a_paused_trial_does_not_keep_a_revoked_administrator_silently() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror pause old");
+        old.run_ok("acl remove --user eve");
+        let delete = "mirror delete old --delete-topics --execute";
+        let refusal = new.assert_output(delete, 1, "removed allow alter on the cluster for User:eve");
+        assert!(!refusal.contains("every topic"), "{refusal}");
+        new.run_ok("acl remove --user eve --operation alter --cluster");
+        new.run_ok(delete);
+    });
+}
