@@ -12,8 +12,8 @@ pub enum Decision {
     /// No mirror copies the source's schema registry, or the target has subjects, versions or compatibility levels
     /// that may be those of a trial.
     Schemas,
-    /// The source deleted records before they were copied or a moved group read them, or a copy has deleted
-    /// records that the source keeps.
+    /// A copy lacks records: the source deleted them before they were copied, a moved group has not read them, or the
+    /// source still keeps them.
     Gaps,
     /// A copy lacks a topic setting that the operator had given to a deleted copy.
     Settings,

@@ -20,7 +20,7 @@ impl TargetOffsets<'_> {
             .all(|(index, it)| self.source_start(topic_id, *index).is_some_and(|start| start <= it.0))
     }
 
-    /// Requires a decision if a group that has run in the target stands before the first record of a copy.
+    /// Requires a decision if the offset of a group that has run in the target is below the start offset of a copy.
     pub(super) fn trimmed_finding(&self, pair: &GroupTopicOffsets<'_>) -> Option<MirrorFinding> {
         if pair.is_writable() {
             return None;
@@ -53,7 +53,7 @@ impl TargetOffsets<'_> {
         })
     }
 
-    /// Reports a group that has its offset from a deleted copy, and stands before the first record of the new one.
+    /// Reports a group whose offset comes from a deleted copy, and is below the start offset of the new one.
     fn trimmed_since_rollback_finding(&self, pair: &GroupTopicOffsets<'_>) -> Option<MirrorFinding> {
         let key = key_for(self.image, pair.topic_id, &pair.group.id, CommitOrigin::Target)?;
         let saved = self.image.mirrors().history().offsets(&key)?;
