@@ -15,7 +15,8 @@ pub enum Decision {
     /// A copy lacks records: the source deleted them before they were copied, a moved group has not read them, or the
     /// source still keeps them.
     Gaps,
-    /// A copy lacks a topic setting that the operator had given to a deleted copy.
+    /// A copy lacks a topic setting that the operator had given to a deleted copy, or the source has lowered a retention
+    /// limit since groups moved.
     Settings,
 }
 

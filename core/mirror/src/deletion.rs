@@ -6,6 +6,7 @@ use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::promotion_points::copied_ends;
 use crate::status::{CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionReports, TopicStatus};
+use crate::unread_records::keeps_unread_records;
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, Topic};
@@ -307,13 +308,15 @@ fn is_contained_in_source(
         let Some(report) = report else {
             return start == Offset::ZERO && image.mirrors().stopped_partitions(topic.id).is_empty();
         };
+        let has_unread_records = keeps_unread_records(image, &copy.mirror)
+            && report.source.is_some_and(|source| report.start < source.start);
         match report.state {
             CopyState::Stopped(MirrorStop::Diverged(_) | MirrorStop::Deleted | MirrorStop::Recreated) => {
                 false
             }
             _ if end.high_watermark < report.end || source.has_mismatch(topic, partition) => false,
             // The mirror itself is about to delete the records that the source has just deleted.
-            CopyState::Copying if follows_start => true,
+            CopyState::Copying if follows_start && !has_unread_records => true,
             _ => start <= report.start,
         }
     })

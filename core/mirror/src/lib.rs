@@ -11,6 +11,7 @@
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
 //! | [`source_damage`] | whether the source has lost its data, so that its changes must not follow | the active controller |
 //! | [`early_expiry`] | whether a copy has deleted records that the source keeps | the active controller |
+//! | [`unread_records`] | which records a copy keeps for moved groups, although the source has deleted them | the active controller |
 //! | [`ownership`] | which cluster controls an ACL or a subject | the active controller |
 //! | [`registry_settings`] | which other global settings of the schema registry need a decision | the active controller |
 //! | [`schema_levels`] | which compatibility levels are the target's own | the active controller |
@@ -62,3 +63,4 @@ pub mod share_usage;
 pub mod source_compaction;
 pub mod source_damage;
 pub mod status;
+pub mod unread_records;

@@ -367,6 +367,9 @@ pub enum MirrorBrokerRequest {
     /// A coordinator's notice to the active controller that a client has deleted a group's offsets in these promoted
     /// topics. Needs level 8.
     ReleaseOffsets(String, Vec<TopicId>),
+    /// Lets the leaders in the named mirror advance their log starts to these offsets. The reply is
+    /// [`MirrorBrokerReply::Report`], as of after the change. Needs level 8.
+    ReleaseRecords(String, Vec<(TopicPartition, Offset)>),
 }
 
 /// How a coordinator stores the offsets that a mirror sends.

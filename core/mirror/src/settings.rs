@@ -2,6 +2,7 @@
 //! differences as findings.
 
 use crate::catalog::SourceTopic;
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use highwater_core::batch::HEADER_BYTES;
 use highwater_core::config::{
@@ -45,6 +46,8 @@ pub struct TargetTopic<'a> {
     /// Whether the mirror has the option `--keep-longer`, so that the target applies its own retention instead
     /// of deleting records when the source does.
     pub has_local_retention: bool,
+    /// Whether the copy keeps records for groups that consume it, so that a shorter retention must not follow the source.
+    pub has_moved_groups: bool,
     /// The mirror's options, which list the excluded settings.
     pub options: &'a MirrorOptions,
 }
@@ -79,6 +82,9 @@ impl TargetTopic<'_> {
                 SettingRule::Local | SettingRule::Excluded => current.get(name).cloned(),
                 _ if is_write_fence(name, source_value) => current.get(name).cloned(),
                 _ if self.current.is_none() => self.copied_value(source, name),
+                SettingRule::Follows if self.is_shortening_withheld(source, current, name) => {
+                    current.get(name).cloned()
+                }
                 SettingRule::Follows => self.copied_value(source, name),
                 SettingRule::IncreaseOnly
                     if name.starts_with("retention.") && self.expires_alone(source, current) =>
@@ -92,6 +98,10 @@ impl TargetTopic<'_> {
         }
         self.drop_invalid(source, &mut translated);
         for name in source.settings.keys().chain(source.defaults.keys()) {
+            if self.is_shortening_withheld(source, &translated.settings, name) {
+                translated.findings.extend(self.shortening_finding(source, &translated.settings, name));
+                continue;
+            }
             let difference = self.compare(source, &translated.settings, name);
             translated.findings.extend(
                 difference.map(|(verdict, text)| MirrorFinding::for_topic(verdict, &source.name, text)),
@@ -132,6 +142,31 @@ impl TargetTopic<'_> {
         rule == SettingRule::Once
             && !source.applies_retention()
             && self.effective_value(settings, CLEANUP_POLICY).is_some_and(|policy| policy.contains("delete"))
+    }
+
+    /// Whether `name` is a retention limit that the source has lowered, and that a copy with the explicit `settings` keeps.
+    /// Operators free the old cluster's disks that way once its consumers have left.
+    fn is_shortening_withheld(&self, source: &SourceTopic, settings: &ConfigMap, name: &str) -> bool {
+        let is_lowered = || {
+            let values = source.setting(name).zip(self.effective_value(settings, name));
+            values.is_some_and(|(source_value, target_value)| is_lower_limit(source_value, &target_value))
+        };
+        self.has_moved_groups && name.starts_with("retention.") && self.is_following(name) && is_lowered()
+    }
+
+    fn shortening_finding(
+        &self,
+        source: &SourceTopic,
+        settings: &ConfigMap,
+        name: &str,
+    ) -> Option<MirrorFinding> {
+        let text = format!(
+            "{name} is {} at the source, and stays {} here, because groups have moved here. Choose a value \
+             with --exclude-settings {name} and `highwater topic alter`, or keep this one.",
+            source.setting(name)?,
+            self.effective_value(settings, name)?
+        );
+        Some(MirrorFinding::for_topic(FindingVerdict::Note, &source.name, text).needing(Decision::Settings))
     }
 
     /// Whether the setting `name` follows the source, so that the target cannot have another value.

@@ -9,6 +9,7 @@ use super::value::{parse_boolean, parse_long, split_list};
 use super::{InvalidSettingValue, TOPIC, UnknownSetting};
 use crate::batch::{Codec, Compression, Recompression, TimestampType, ValidationRules};
 use crate::metadata::MirrorRole;
+use crate::retention::RetentionLimits;
 use crate::time::Timestamp;
 
 /// The parsed `cleanup.policy` of a topic, with one flag per policy. Both flags may be set. Since Kafka 4.1,
@@ -168,6 +169,12 @@ impl TopicConfig {
             (self.retention_ms, self.retention_bytes) = (None, None);
         }
         Self { mirror: Some(role), ..self }
+    }
+
+    /// Returns the limits by which retention deletes the topic's records.
+    pub fn retention_limits(&self) -> RetentionLimits {
+        let size_bytes_max = self.retention_bytes.map(|bytes| u64::try_from(bytes).unwrap_or(0));
+        RetentionLimits::new(self.cleanup_policy.delete, self.retention_ms, size_bytes_max)
     }
 
     /// Returns the topic's validation rules for a batch produced at `now`, such as size and timestamp limits.

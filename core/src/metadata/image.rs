@@ -328,6 +328,20 @@ impl MetadataImage {
     /// Returns the effective settings of a topic on a broker that was started with `static_config`. They
     /// reflect the values on which all brokers must agree, and any mirror that writes to the topic.
     pub fn topic_config(&self, broker: BrokerId, static_config: &ConfigMap, topic: TopicId) -> TopicConfig {
+        let config = self.writable_topic_config(broker, static_config, topic);
+        match self.mirrors.role_of(topic) {
+            Some(role) => config.with_mirror_role(role),
+            None => config,
+        }
+    }
+
+    /// Like [`Self::topic_config`], but returns the settings that apply once no mirror writes to the topic.
+    pub fn writable_topic_config(
+        &self,
+        broker: BrokerId,
+        static_config: &ConfigMap,
+        topic: TopicId,
+    ) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
         let static_config = self.with_agreed_values(static_config);
         let layers = self.layers(broker, &static_config);
@@ -335,10 +349,7 @@ impl MetadataImage {
         config.acks_durable = config.acks_durable || self.has_inherited_durability(topic);
         config.has_durable_transactions =
             !config.acks_durable && self.has_durable_transactions(topic, &layers);
-        match self.mirrors.role_of(topic) {
-            Some(role) => config.with_mirror_role(role),
-            None => config,
-        }
+        config
     }
 
     /// Returns the effective settings of a share group on a broker that was started with `static_config`.

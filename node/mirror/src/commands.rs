@@ -238,7 +238,9 @@ impl MirrorService {
         topics: Vec<String>,
     ) -> Result<MirrorControlReply, MirrorRejection> {
         let run = self.current_run(&name)?;
-        let reports = self.collect_reports(&name).await;
+        let mut reports = self.collect_reports(&name).await;
+        // Afterwards, a copy starts before its source only if a group needs the records.
+        self.release_records(&name, &mut reports).await;
         let image = self.host.image();
         // A failed read confirms nothing, so all records and groups then count as affected.
         let logs = self.confirm_before_deletion(&run, &topics, &reports).await;

@@ -3,7 +3,7 @@
 
 use crate::source::SourceClient;
 use crate::{MirrorRun, MirrorService};
-use highwater_core::ids::BrokerId;
+use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_mirror::copy::{MirrorCopier, SourceRequest, desired_copies};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::status::PartitionReport;
@@ -23,6 +23,8 @@ pub(crate) enum CopyTaskEvent {
     /// copies.
     MetadataChanged,
     Report(oneshot::Sender<Vec<PartitionReport>>),
+    /// The controller lets these partitions advance their log starts.
+    Release(Vec<(TopicPartition, Offset)>),
     Metadata(Result<MetadataResponse, SourceError>),
     OffsetsListed(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
     Fetched(BrokerId, Result<FetchResponse, SourceError>),
@@ -50,6 +52,15 @@ impl CopyTaskHandle {
         if !self.has_metadata_changed.swap(true, Ordering::AcqRel) {
             self.send(CopyTaskEvent::MetadataChanged);
         }
+    }
+
+    /// Applies the controller's releases, and reports the result.
+    pub(crate) async fn release_records(
+        &self,
+        log_starts: Vec<(TopicPartition, Offset)>,
+    ) -> Vec<PartitionReport> {
+        self.send(CopyTaskEvent::Release(log_starts));
+        self.report().await
     }
 
     pub(crate) async fn report(&self) -> Vec<PartitionReport> {
@@ -88,6 +99,9 @@ pub(crate) async fn run(
         match event {
             None | Some(CopyTaskEvent::MetadataChanged) => {}
             Some(CopyTaskEvent::Report(reply_sender)) => drop(reply_sender.send(copier.report(now, host))),
+            Some(CopyTaskEvent::Release(log_starts)) => {
+                log_starts.into_iter().for_each(|(id, start)| copier.release_records(host, id, start));
+            }
             Some(CopyTaskEvent::Metadata(response)) => copier.handle_metadata(now, response),
             Some(CopyTaskEvent::OffsetsListed(broker, responses)) => {
                 copier.handle_list_offsets(now, host, broker, responses);

@@ -40,6 +40,7 @@ mod source_damage;
 mod status;
 mod syncing;
 mod trimmed_topics;
+mod unread_records;
 
 pub use client::send_command;
 pub use dial::{OpenSource, SourceDial};

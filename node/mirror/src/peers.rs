@@ -91,6 +91,10 @@ impl MirrorService {
                 Some(run) => MirrorBrokerReply::Report(run.copying.report().await),
                 None => MirrorBrokerReply::Report(Vec::new()),
             },
+            MirrorBrokerRequest::ReleaseRecords(name, log_starts) => match self.find_run(&name) {
+                Some(run) => MirrorBrokerReply::Report(run.copying.release_records(log_starts).await),
+                None => MirrorBrokerReply::Report(Vec::new()),
+            },
             // Reject a deposed controller, whose offsets may be older than those of its successor.
             MirrorBrokerRequest::Offsets(_)
             | MirrorBrokerRequest::Attach(_)

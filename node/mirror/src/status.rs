@@ -1,7 +1,7 @@
 //! Builds a mirror's status on the active controller, from the metadata and the partition leaders' reports.
 
 use crate::MirrorService;
-use highwater_core::ids::TopicPartition;
+use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Mirror};
 use highwater_core::security::Secret;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -46,19 +46,30 @@ impl MirrorService {
             .map(|leader| (leader, MirrorBrokerRequest::Report(name.to_owned())))
             .collect();
         let mut reports = PartitionReports::new();
+        self.update_reports(&mut reports, requests).await;
+        reports
+    }
+
+    /// Sends `requests` to the target's leaders, and merges the reports in their replies into `reports`.
+    pub(crate) async fn update_reports(
+        self: &Arc<Self>,
+        reports: &mut PartitionReports,
+        requests: Vec<(BrokerId, MirrorBrokerRequest)>,
+    ) {
         for reply in self.send_requests(requests, REPORT_TIMEOUT).await {
             let Some(MirrorBrokerReply::Report(leader_reports)) = reply else { continue };
             for report in leader_reports {
                 // Prefer the newest leader epoch, because a former leader may not know yet that it was
                 // replaced.
-                if reports.get(&report.partition).is_none_or(|other| other.leader_epoch < report.leader_epoch)
+                if reports
+                    .get(&report.partition)
+                    .is_none_or(|other| other.leader_epoch <= report.leader_epoch)
                 {
                     reports.insert(report.partition, report);
                 }
             }
         }
-        plan::apply_persisted_stops(&self.host.image(), &mut reports);
-        reports
+        plan::apply_persisted_stops(&self.host.image(), reports);
     }
 
     pub(crate) fn status(

@@ -23,6 +23,7 @@ use highwater_mirror::offsets::GroupOffsetTracker;
 use highwater_mirror::plan;
 use highwater_mirror::source_damage::SourceDamage;
 use highwater_mirror::status::{OngoingFailure, PartitionReports};
+use highwater_mirror::unread_records::keeps_unread_records;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -237,7 +238,9 @@ async fn compare_and_copy(
     state: &mut SyncRoundState,
     round_kind: SyncRoundKind<'_>,
 ) -> Result<(Vec<MirrorFinding>, Option<String>), SourceError> {
-    let reports = Arc::new(mirrors.collect_reports(&run.name).await);
+    let mut reports = mirrors.collect_reports(&run.name).await;
+    let unread_findings = mirrors.release_records(&run.name, &mut reports).await;
+    let reports = Arc::new(reports);
     run.syncing.last_round.lock().reports = reports.clone();
     let committed = mirrors.commit(|image| {
         let mut records = plan::preserve_defaults(image, mirrors.plan_context(), &run.name);
@@ -273,6 +276,7 @@ async fn compare_and_copy(
     let promoting = if let SyncRoundKind::BeforePromotion(topics) = round_kind { topics } else { &[] };
     let groups = groups::sync_offsets(mirrors, run, &reports, promoting).await?;
     findings.extend(groups.findings);
+    findings.extend(unread_findings);
     findings.extend(missed_record_findings(&mirrors.host.image(), &run.name, &reports));
     let findings = merge_findings(findings);
     let read_failure = findings
@@ -434,7 +438,7 @@ pub(crate) async fn apply_catalog(
     name: &str,
     catalog: &SourceCatalog,
 ) -> Result<Vec<MirrorFinding>, SourceError> {
-    if catalog.acls.is_some()
+    if (catalog.acls.is_some() || keeps_unread_records(&mirrors.host.image(), name))
         && let Ok(target_groups) = groups::read_target_groups(mirrors, name).await
     {
         mirrors

@@ -1,8 +1,10 @@
 //! Derives from the metadata which mirror partitions the local broker must copy.
 
+use crate::unread_records::{consumed_topics, keeps_unread_records};
 use highwater_core::config::TopicConfig;
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorPhase, MirrorTruncation, PlanContext};
+use highwater_core::retention::RetentionLimits;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
@@ -18,10 +20,23 @@ pub struct DesiredCopy {
     pub(super) attempt: u32,
     pub(super) truncation: Option<MirrorTruncation>,
     pub(super) has_local_retention: bool,
+    /// Whether the copy deletes records only once the controller releases them. See [`crate::unread_records`].
+    pub(super) keeps_unread_records: bool,
+    /// Whether a group is known to consume the copy, so that a gap must not discard the records before it.
+    pub(super) has_moved_groups: bool,
+    /// The topic's retention, which limits how long the copy keeps records that the source has deleted.
+    pub(super) retention: RetentionLimits,
     pub(super) is_compacted: bool,
     pub(super) compacted_lag_limit_ms: Option<i64>,
     pub(super) delete_retention_ms: i64,
     pub(super) caught_up_at: Option<Timestamp>,
+}
+
+impl DesiredCopy {
+    /// Whether the leader deletes records as soon as the source has.
+    pub(super) const fn follows_start_at_once(&self) -> bool {
+        !self.has_local_retention && !self.keeps_unread_records
+    }
 }
 
 /// Returns how many milliseconds the copy of a compacted topic may lag before it can miss tombstones, or `None`
@@ -35,6 +50,7 @@ pub(crate) fn compacted_lag_limit_ms(mirror: &Mirror, config: &TopicConfig) -> O
 /// promoted and failed-over topics.
 pub fn desired_copies(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<DesiredCopy> {
     let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
+    let consumed = consumed_topics(image, name);
     let mut desired = Vec::new();
     for (id, mirror_topic) in
         image.mirrors().topics_of(name).filter(|(_, mirror_topic)| !mirror_topic.phase.is_writable())
@@ -45,7 +61,7 @@ pub fn desired_copies(image: &MetadataImage, context: PlanContext<'_>, name: &st
         if led_partitions.peek().is_none() {
             continue;
         }
-        let config = image.topic_config(context.node, context.static_config, id);
+        let config = image.writable_topic_config(context.node, context.static_config, id);
         let truncations = SortedMap::from_iter(
             mirror_topic.truncations.iter().map(|truncation| (truncation.partition, *truncation)),
         );
@@ -60,6 +76,9 @@ pub fn desired_copies(image: &MetadataImage, context: PlanContext<'_>, name: &st
             attempt: mirror_topic.attempt,
             truncation: truncations.get(index).copied(),
             has_local_retention: mirror.has_local_retention,
+            keeps_unread_records: keeps_unread_records(image, name),
+            has_moved_groups: consumed.contains(&id),
+            retention: config.retention_limits(),
             is_compacted: config.cleanup_policy.compact,
             compacted_lag_limit_ms: compacted_lag_limit_ms(mirror, &config),
             delete_retention_ms: config.delete_retention_ms,

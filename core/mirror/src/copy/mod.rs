@@ -27,6 +27,7 @@ use highwater_core::ids::{
 use highwater_core::metadata::Mirror;
 use highwater_core::replica::special_timestamps::{EARLIEST, LATEST};
 use highwater_core::replica::{CopyPosition, CopyRequest};
+use highwater_core::retention::RetentionLimits;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now};
 use highwater_protocol::messages::{
@@ -75,6 +76,11 @@ pub trait TargetLogs {
 
     /// Returns the producer id and first offset of the partition's oldest open transactions.
     fn open_transactions(&self, id: TopicPartition) -> Vec<(ProducerId, Offset)>;
+
+    /// Returns the offset before which `limits` would delete the partition's records, or `None` if they would delete none.
+    fn retention_log_start(&self, _: TopicPartition, _: RetentionLimits) -> Option<Offset> {
+        None
+    }
 
     /// Whether the disk that holds the partition's log has free space.
     fn has_free_space(&self, id: TopicPartition) -> bool;
@@ -246,6 +252,14 @@ impl MirrorCopier {
             reports.push(report);
         }
         reports
+    }
+
+    /// Deletes a partition's records before `log_start`, which the controller has released, and those that have exceeded
+    /// the topic's retention. Deletes no record that the source still has.
+    pub fn release_records(&self, logs: &dyn TargetLogs, id: TopicPartition, log_start: Offset) {
+        if let Some(copier) = self.partitions.get(&id) {
+            copier.release_records(logs, log_start);
+        }
     }
 
     fn poll_dirty_partitions(&mut self, now: Now, logs: &dyn TargetLogs) {

@@ -95,9 +95,12 @@ pub(super) struct PartitionCopier {
     poll_count: u32,
     is_truncation_done: bool,
     /// The offset at which copying continues after the source deleted records that were not copied yet, or 0 if
-    /// that has not happened. If the mirror retains records longer than the source (`--keep-longer`), the local
+    /// that has not happened. If the mirror retains records longer than the source (`--keep-longer`), or for moved groups, the local
     /// log has a gap before this offset.
     gap_end: Offset,
+    /// The source's log start as of the last fetch. Unlike `source`, it never stems from a log that has yet to be
+    /// compared with the copy.
+    deleted_before: Offset,
     /// The end offset and size in bytes of each copied append that is still above the target partition's high
     /// watermark. Fetching pauses while their total exceeds `UNREPLICATED_BYTES_MAX`.
     unreplicated: VecDeque<(Offset, usize)>,
@@ -149,6 +152,7 @@ impl PartitionCopier {
             poll_count: 0,
             is_truncation_done: false,
             gap_end: Offset::ZERO,
+            deleted_before: Offset::ZERO,
             unreplicated: VecDeque::new(),
             catch_up_goal: None,
             caught_up_at: None,
@@ -334,6 +338,7 @@ impl PartitionCopier {
         position: CopyPosition,
     ) -> CopyAction {
         let start = self.source.map_or(Offset::ZERO, |source| source.start);
+        self.deleted_before = start;
         let followed = self.follow_start(now, logs, position, start);
         let Some(position) = followed.and_then(|position| self.close_trailing_gap(logs, position)) else {
             return CopyAction::Wait(self.next_poll_time(now));
@@ -348,7 +353,7 @@ impl PartitionCopier {
             self.fail(now, &unavailable("this broker's disk is full"));
             return CopyAction::Wait(self.retry_at);
         }
-        let start_lags = position.start < start && !self.desired.has_local_retention;
+        let start_lags = position.start < start && self.desired.follows_start_at_once();
         let poll_at = start_lags.then(|| self.next_poll_time(now));
         let offset = position.end.max(self.gap_end);
         CopyAction::Fetch(leader, self.fetch_partition(offset, self.last_epoch, PARTITION_BYTES_MAX), poll_at)
@@ -356,10 +361,11 @@ impl PartitionCopier {
 
     /// Advances the local log start to the source's log start offset `start`, and counts the offsets that the
     /// source deleted before they were copied. Returns the log's new position, or `None` if the partition
-    /// cannot fetch yet.
+    /// cannot fetch yet. A copy that keeps unread records advances here only if the source has overtaken it.
     ///
     /// A mirror that retains records longer than its source (`--keep-longer`) keeps its records, and leaves a
-    /// gap instead. If a transaction is open before that gap, the partition stops.
+    /// gap instead. If a transaction is open before that gap, the partition stops. A copy with moved groups also
+    /// leaves a gap, unless a transaction is open.
     fn follow_start(
         &mut self,
         now: Now,
@@ -369,7 +375,7 @@ impl PartitionCopier {
     ) -> Option<CopyPosition> {
         let next = position.end.max(self.gap_end);
         if start <= next {
-            let should_advance = start > position.start && !self.desired.has_local_retention;
+            let should_advance = start > position.start && self.desired.follows_start_at_once();
             return if should_advance {
                 self.apply_change(logs, position, CopyChange::StartAt(start))
             } else {
@@ -377,7 +383,9 @@ impl PartitionCopier {
             };
         }
         let mut position = position;
-        if !self.desired.has_local_retention || position.start == position.end {
+        let may_leave_gap = self.desired.has_local_retention
+            || (self.desired.has_moved_groups && !position.has_open_transaction);
+        if !may_leave_gap || position.start == position.end {
             position = self
                 .apply_change(logs, position, CopyChange::StartAt(start))
                 .filter(|now| now.end == start)?;
@@ -392,6 +400,20 @@ impl PartitionCopier {
         }
         (self.gap_end, self.last_epoch) = (start, LeaderEpoch::NONE);
         Some(position)
+    }
+
+    /// See [`super::MirrorCopier::release_records`].
+    pub(super) fn release_records(&self, logs: &dyn TargetLogs, released: Offset) {
+        let is_running = self.desired.is_active && self.stop_reason().is_none();
+        if !is_running || !self.desired.keeps_unread_records {
+            return;
+        }
+        let Some(position) = self.position(logs) else { return };
+        let expired = logs.retention_log_start(self.desired.id, self.desired.retention);
+        let start = released.max(expired.unwrap_or_default()).min(self.deleted_before).min(position.end);
+        if start > position.start {
+            self.apply_change(logs, position, CopyChange::StartAt(start));
+        }
     }
 
     /// Closes a gap at the end of the local log, which arises when the mirror retains records longer than the

@@ -33,8 +33,7 @@ impl TargetOffsets<'_> {
         Some(self.reports.get(&TopicPartition { topic_id, partition })?.start)
     }
 
-    /// Reports records that a moved group has read in neither cluster. The source does not see the group's progress, so
-    /// its operator may have deleted them as consumed.
+    /// Reports records that a moved group has read in neither cluster, and that [`crate::unread_records`] could not keep.
     fn trimmed_since_move_finding(&self, pair: &GroupTopicOffsets<'_>) -> Option<MirrorFinding> {
         if !pair.target.is_active_locally {
             return None;
@@ -45,7 +44,7 @@ impl TargetOffsets<'_> {
             let text = format!(
                 "the group {} has not read offsets {position} to {} of partition {partition}, and this copy no longer has \
                  them. Its consumers start by their auto.offset.reset, and `highwater group reset-offsets` sets its \
-                 position. With --keep-longer, a copy does not follow the source's deletions.",
+                 position.",
                 pair.group.id,
                 start.plus(-1)
             );

@@ -13,7 +13,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 pub(super) const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// Plans the metadata records that persist which groups consume which of the mirror's topics in the target, so
-/// that the mirror does not copy ACL changes that would lock these consumers out. Returns at most `RECORDS_MAX`
+/// that the mirror does not copy ACL changes that would lock these consumers out, or a shorter retention. Returns at most `RECORDS_MAX`
 /// records per call.
 pub fn record_consumers(
     image: &MetadataImage,

@@ -17,6 +17,7 @@ use crate::saved_settings::SavedSettings;
 use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
 use crate::source_damage::SourceDamage;
+use crate::unread_records;
 use highwater_core::config::{ConfigMap, REMOTE_STORAGE};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
@@ -98,6 +99,7 @@ fn plan_batch(
         is_add_only: image.mirrors().is_add_only(name) && !topics.should_follow_after_failover(),
         is_source_promoted: catalog.has_promoted_topic,
         may_source_be_closed: catalog.may_source_be_closed,
+        consumed_topics: unread_records::consumed_topics(image, name),
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
@@ -168,6 +170,8 @@ pub(super) struct SyncDraft<'a> {
     pub(super) is_source_promoted: bool,
     /// Whether a resource without ACLs is open to everybody in the target, but perhaps not at the source.
     pub(super) may_source_be_closed: bool,
+    /// The copies that keep unread records for the groups that consume them.
+    consumed_topics: SortedSet<TopicId>,
     pub(super) records: Vec<Record>,
     pub(super) findings: Vec<MirrorFinding>,
 }
@@ -391,6 +395,7 @@ impl SyncDraft<'_> {
             current,
             replicas: topic.partitions.values().map(|state| state.replicas.len()).min().unwrap_or(1),
             has_local_retention: self.mirror.has_local_retention,
+            has_moved_groups: self.consumed_topics.contains(&topic.id),
             options: &self.options,
         };
         let mut translated = if self.is_source_promoted {

@@ -111,7 +111,14 @@ fn the_safer_default_of_min_insync_replicas_applies() {
     {
         let (static_config, options) = (config_map(&[(MIN_ISR, target_value)]), &MirrorOptions::default());
         let layers = &fixture.image.layers(LOCAL_BROKER, &static_config);
-        let target = TargetTopic { layers, current: None, replicas: 3, has_local_retention: false, options };
+        let target = TargetTopic {
+            layers,
+            current: None,
+            replicas: 3,
+            has_local_retention: false,
+            has_moved_groups: false,
+            options,
+        };
         let translated = target.translate(&SourceTopic {
             defaults: config_map(&[(MIN_ISR, source_value)]),
             ..SourceTopic::default()

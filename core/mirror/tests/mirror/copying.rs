@@ -61,6 +61,8 @@ fn gaps_markers_and_a_log_start_inside_a_batch_are_preserved() {
     fixture.source.logs[0].start = 7;
     fixture.source.logs[1].append(&plain_batch("more", 1));
     fixture.run(30);
+    assert_eq!(fixture.report(0).start, Offset(4), "the copy waits for the controller's release");
+    fixture.copier.release_records(&fixture.replicas, fixture.id(0), Offset(20));
     fixture.assert_matches_source(0);
     fixture.assert_matches_source(1);
 }

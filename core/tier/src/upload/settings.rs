@@ -47,14 +47,13 @@ impl UploaderSettings {
     pub fn new(topic: &TopicConfig, is_internal: bool, broker: &TieringConfig) -> Self {
         let tiering = topic.tiering;
         let retain_objects = tiering.is_enabled || is_internal || broker.back_up_all_topics;
-        let retention_bytes = topic.retention_bytes.map(|bytes| u64::try_from(bytes).unwrap_or(0));
         let is_tiered = topic.is_tiered();
         Self {
             is_tiered,
             is_upload_enabled: retain_objects && !tiering.is_copy_disabled,
             retain_objects,
             delete_remote_data: !tiering.is_enabled && tiering.delete_on_disable,
-            retention: RetentionLimits::new(topic.cleanup_policy.delete, topic.retention_ms, retention_bytes),
+            retention: topic.retention_limits(),
             local_retention: (is_tiered && !tiering.is_copy_disabled).then_some(tiering.local_retention),
             // The copy lag does not apply if the broker backs up all topics.
             copy_lag: tiering.copy_lag.filter(|_| is_tiered && !broker.back_up_all_topics),

@@ -28,6 +28,7 @@ use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicId, TopicPartition}
 use highwater_core::metadata::{CommittedMetadata, MetadataImage, Plan, Record};
 use highwater_core::random::{self, SplitMix64};
 use highwater_core::replica::{CopyPosition, CopyRequest};
+use highwater_core::retention::RetentionLimits;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Now;
@@ -206,6 +207,13 @@ impl TargetLogs for BrokerMirrorHost {
         open.sort_unstable_by_key(|(_, first_offset)| *first_offset);
         open.truncate(OPEN_TRANSACTIONS_MAX);
         open
+    }
+
+    fn retention_log_start(&self, id: TopicPartition, limits: RetentionLimits) -> Option<Offset> {
+        let now = self.clock.now().wall;
+        self.partition(id)?
+            .inspect(|replica, log| log.log_start_within(limits, replica.high_watermark(), now))
+            .ok()?
     }
 
     fn has_free_space(&self, id: TopicPartition) -> bool {

@@ -21,5 +21,6 @@ mod siblings;
 mod stale_offsets;
 mod stopped_partitions;
 mod tiering;
+mod unread_records;
 mod verification;
 mod waves;

@@ -345,18 +345,3 @@ fn a_mistyped_group_makes_the_unmatched_groups_need_a_decision() {
         new.run_ok("mirror promote old");
     });
 }
-
-#[test]
-fn trimming_the_source_past_a_moved_group_needs_a_decision() {
-    with_pair(start_broker, |old, new| {
-        create_orders(old, 2);
-        new.mirror(old);
-        commit(new, 4);
-        old.run_ok("group delete billing");
-        old.run_ok("topic trim orders --before-offset 8 --execute");
-        new.until("mirror status", "billing has not read offsets 4 to 7 of partition 0");
-        new.assert_output("mirror promote old", 1, "--accept gaps");
-        commit(new, 8);
-        new.run_ok("mirror promote old");
-    });
-}

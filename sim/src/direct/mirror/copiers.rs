@@ -174,6 +174,8 @@ impl NodeCopiers {
                 let now = env.clock();
                 let logs = ProcessLogs::new(process, env);
                 for report in process_copier.copier.report(now, &logs) {
+                    // This simulator has no groups, so the controller would release every deleted record.
+                    process_copier.copier.release_records(&logs, report.partition, report.end);
                     if reports
                         .get(&report.partition)
                         .is_none_or(|other| other.leader_epoch < report.leader_epoch)

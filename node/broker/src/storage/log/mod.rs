@@ -517,10 +517,17 @@ impl Log {
     /// Only offsets below `bound` (the high watermark) may be deleted. Pass the result to
     /// [`Log::advance_log_start`].
     pub fn retention_log_start(&self, bound: Offset, now: Timestamp) -> Option<Offset> {
-        let segments = self.summaries();
         let LogConfig { is_delete_policy, retention_ms, retention_bytes, .. } = self.config;
-        let limits = RetentionLimits::new(is_delete_policy, retention_ms, retention_bytes);
-        let retention = plan_retention(&segments, self.log_start, bound, now, limits)?;
+        self.log_start_within(
+            RetentionLimits::new(is_delete_policy, retention_ms, retention_bytes),
+            bound,
+            now,
+        )
+    }
+
+    /// Like [`Log::retention_log_start`], but applies `limits` instead of the log's own settings.
+    pub fn log_start_within(&self, limits: RetentionLimits, bound: Offset, now: Timestamp) -> Option<Offset> {
+        let retention = plan_retention(&self.summaries(), self.log_start, bound, now, limits)?;
         Some(retention.log_start).filter(|new_start| *new_start > self.log_start)
     }
 

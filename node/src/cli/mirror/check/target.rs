@@ -196,7 +196,14 @@ pub(super) fn by_usual_defaults(
 ) -> Vec<MirrorFinding> {
     let nothing = &ConfigMap::new();
     let layers = &ConfigLayers { dynamic: nothing, dynamic_default: nothing, static_config: nothing };
-    let copy = TargetTopic { layers, current: None, replicas, has_local_retention: false, options };
+    let copy = TargetTopic {
+        layers,
+        current: None,
+        replicas,
+        has_local_retention: false,
+        has_moved_groups: false,
+        options,
+    };
     catalog.topics.iter().flat_map(|topic| copy.translate(topic).findings).collect()
 }
 

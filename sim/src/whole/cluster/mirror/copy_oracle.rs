@@ -165,7 +165,8 @@ impl CopyOracle {
         if disk.is_frozen() {
             return;
         }
-        let mut verdict = self.check_batches(topic_partition, &update, migration.features.is_keep_longer);
+        let may_leave_gap = migration.features.may_leave_gap(topic_partition.0);
+        let mut verdict = self.check_batches(topic_partition, &update, may_leave_gap);
         if let Some(position) = update.position.filter(|_| verdict.is_ok()) {
             verdict = self.check_no_unrequested_truncation(
                 node,
@@ -202,7 +203,7 @@ impl CopyOracle {
         &self,
         topic_partition: MirrorPartition,
         update: &ReplicaUpdate,
-        is_keep_longer: bool,
+        may_leave_gap: bool,
     ) -> Result<(), String> {
         let is_compacted = topic_partition.0 == COMPACTED;
         let mut next = update.from;
@@ -211,8 +212,8 @@ impl CopyOracle {
                 self.source_batches.get(&(topic_partition, batch.base_offset)).map_or(&[][..], Vec::as_slice);
             let is_copy =
                 |it: &BatchHeader| it.crc == batch.crc || (is_compacted && is_compacted_from(batch, it));
-            // With `--keep-longer`, an empty batch may fill the last offset that the source has deleted.
-            let ends_gap = is_keep_longer
+            // At the end of a gap, an empty batch may fill the last offset that the source has deleted.
+            let ends_gap = may_leave_gap
                 && batch.record_count == 0
                 && batch.next_offset().0 <= self.source_start(topic_partition);
             if !ends_gap && !source_batches.iter().any(is_copy) {
@@ -220,7 +221,7 @@ impl CopyOracle {
                     "the copy has {batch:?}, and the source has committed {source_batches:?}"
                 ));
             }
-            let was_deleted = is_keep_longer && batch.base_offset.0 <= self.source_start(topic_partition);
+            let was_deleted = may_leave_gap && batch.base_offset.0 <= self.source_start(topic_partition);
             if batch.base_offset > next && !is_compacted && !was_deleted {
                 return Err(format!("the copy lacks the offsets from {next} to {}", batch.base_offset));
             }

@@ -32,6 +32,12 @@ pub(super) struct MirrorFeatures {
 }
 
 impl MirrorFeatures {
+    /// Whether the copy of `topic` may keep its records, and leave a gap, when the source deletes uncopied ones. Groups
+    /// consume only `ORDERS` and `RECREATED`.
+    pub(super) fn may_leave_gap(&self, topic: &str) -> bool {
+        self.is_keep_longer || [super::ORDERS, super::RECREATED].contains(&topic)
+    }
+
     /// Draws the features that `scenario` does not set. Without a scenario, a run has the migration and one
     /// procedure.
     pub(super) fn draw(rng: &mut Rng, scenario: Option<&MirrorScenario>) -> Self {

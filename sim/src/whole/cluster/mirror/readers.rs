@@ -97,7 +97,7 @@ impl MirrorReader {
         (from, to): (i64, i64),
         seen: &SortedMap<i64, Bytes>,
     ) -> Result<(), String> {
-        let deleted_before = if self.migration.features.is_keep_longer {
+        let deleted_before = if self.migration.features.may_leave_gap(partition.0) {
             self.migration.copy_oracle().source_start(partition)
         } else {
             0
