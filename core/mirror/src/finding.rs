@@ -92,6 +92,10 @@ pub(crate) const STANDBY_NOT_COPYING: &str = "this standby is not copying it";
 pub(crate) const REVOKED_ADMINISTRATOR: &str =
     "The source has removed this ACL, and its user still administers this cluster";
 
+/// The start of the finding for an administrator whom only the source denies.
+pub(crate) const DENIED_ADMINISTRATOR: &str =
+    "Only the source has this ACL, and its user still administers this cluster";
+
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
 
@@ -194,9 +198,9 @@ impl MirrorFinding {
         self.text.starts_with(SOURCE_FENCED)
     }
 
-    /// Whether this finding names an administrator whom only the source has revoked.
+    /// Whether this finding names an administrator whom only the source has revoked or denied.
     pub fn is_revoked_administrator(&self) -> bool {
-        self.text.starts_with(REVOKED_ADMINISTRATOR)
+        self.text.starts_with(REVOKED_ADMINISTRATOR) || self.text.starts_with(DENIED_ADMINISTRATOR)
     }
 
     /// Whether this finding names a copied ACL that blocks a producer in the target.

@@ -5,13 +5,10 @@
 //! controls. It limits a grant on the cluster to the operations that applications use, because an administrator can
 //! open any topic.
 
-use super::acl_access::removal_command;
-use super::acl_overlap::enclosing;
 use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
-use crate::finding::{FindingVerdict, MirrorFinding, REVOKED_ADMINISTRATOR};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
-use highwater_core::security::{Acl, Authorizer, Operation, Permission, ResourceType};
+use highwater_core::security::{Acl, Operation, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 
 /// The operations on the cluster that give no control over other users' topics.
@@ -52,27 +49,6 @@ pub(super) fn opens_several_stages(acl: &Acl, topics: &TargetTopics) -> bool {
 }
 
 impl SyncDraft<'_> {
-    /// Reports an administrator's `grant` that the source has revoked while the mirror is paused, or copies no topic. The
-    /// user may be dismissed, or may be the target's only administrator. No `promote` may follow that asks for a
-    /// decision, so `verify` must fail.
-    pub(super) fn revoked_administrator_finding(&self, grant: &Acl) -> MirrorFinding {
-        let is_last_acl = enclosing(&self.image().security().acls, grant).all(|acl| acl == grant);
-        let prerequisite = if is_last_acl && Authorizer::is_open_by_default(self.context.static_config) {
-            "First name another administrator with `highwater acl allow`, because a cluster without ACLs is open to \
-             everybody here. "
-        } else {
-            ""
-        };
-        let sentence = format!(
-            "{REVOKED_ADMINISTRATOR}: {grant}. {prerequisite}`{}` ends it here. \
-             To keep it, run `highwater mirror create {} --exclude-acls USER`.",
-            removal_command(grant),
-            self.name
-        );
-        let is_enforced = Authorizer::from_config(self.context.static_config).is_some();
-        MirrorFinding::new(if is_enforced { FindingVerdict::Differs } else { FindingVerdict::Note }, sentence)
-    }
-
     /// Returns the grants that replace the copied grants which the source no longer has, and which are not `desired`.
     pub(super) fn narrowed_grants(
         &self,

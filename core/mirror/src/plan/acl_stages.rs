@@ -461,7 +461,8 @@ impl SyncDraft<'_> {
             let finding = if is_excluded && !is_revoked {
                 retained_exclusion_finding(acl, "while the clients of a promoted topic may need it", topics)
             } else if !is_excluded && is_administrative(acl) && !topics.is_copying() {
-                self.revoked_administrator_finding(acl)
+                // `report_revoked_administrators` describes this grant.
+                return false;
             } else {
                 self.withheld_removal_finding(acl, topics, access)
             };

@@ -9,7 +9,7 @@
 
 use super::acl_access::AccessComparison;
 use super::acl_guard::AclGuard;
-use super::acl_narrowing::{is_administrative, opens_several_stages};
+use super::acl_narrowing::opens_several_stages;
 use super::acl_overlap::shares_user;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
@@ -379,14 +379,9 @@ impl SyncDraft<'_> {
 
     /// Reports the `changes` that a paused mirror leaves undone, and names the removals that matter if it is deleted.
     fn report_paused_changes(&mut self, changes: &[(Acl, bool)], excluded: &SortedSet<Acl>) {
-        let has_migrated = self.image().mirrors().has_migrated_from(&self.mirror.cluster_id);
-        for (acl, _) in changes.iter().filter(|(_, is_present)| !is_present) {
-            if excluded.contains(acl) {
-                let sentence = format!("The mirror removes this excluded ACL when it resumes: {acl}.");
-                self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
-            } else if has_migrated && is_administrative(acl) && self.image().security().acls.contains(acl) {
-                self.findings.push(self.revoked_administrator_finding(acl));
-            }
+        for (acl, _) in changes.iter().filter(|(acl, is_present)| !is_present && excluded.contains(acl)) {
+            let sentence = format!("The mirror removes this excluded ACL when it resumes: {acl}.");
+            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
         }
         self.findings
             .push(MirrorFinding::new(FindingVerdict::Differs, self.paused_text("The source has other ACLs")));

@@ -115,6 +115,7 @@ fn plan_batch(
         draft.follow_acls(acls, &catalog.excluded_acls, &topics);
     }
     draft.report_leftover_grants(catalog, &topics);
+    draft.report_revoked_administrators(catalog, &topics);
     draft.report_applied_blocks(&topics);
     draft.follow_values(catalog, &topics);
     let reserved = reserved_by_siblings(image, name);

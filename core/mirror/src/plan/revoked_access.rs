@@ -1,5 +1,5 @@
 //! Lists the access that the source has ended and the target still gives, for the deletion of the last mirror that
-//! compares their ACLs.
+//! compares their ACLs. Administrators are also reported as differences.
 //!
 //! The source may have either moved a client or dismissed its user. It does not matter how the target got the grant, or
 //! why the mirror has kept it, because nothing reports the difference after the deletion.
@@ -9,8 +9,10 @@ use super::acl_narrowing::controls_administration;
 use super::acl_overlap::{enclosing, is_contained, overrides, split_by_operation};
 use super::acl_stages::{compile_exclusion, is_part_of_grant};
 use super::consumers::WILDCARD_PRINCIPAL;
+use super::follow::SyncDraft;
 use super::history::recorded_acls;
 use crate::catalog::SourceCatalog;
+use crate::finding::{DENIED_ADMINISTRATOR, FindingVerdict, MirrorFinding, REVOKED_ADMINISTRATOR};
 use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
 use highwater_core::metadata::{MetadataImage, PlanContext};
@@ -25,6 +27,62 @@ pub fn revoked_access(
     catalog: &SourceCatalog,
 ) -> Vec<String> {
     let topics = TargetTopics::new(image, &catalog.cluster_id);
+    let describe = |acl: &Acl| match acl.permission {
+        Permission::Allow => {
+            format!("The source has removed {acl}. `{}` does so here.", removal_command(acl))
+        }
+        _ => format!("Only the source has {acl}. `highwater acl deny` sets it here."),
+    };
+    let is_relevant = |acl: &Acl| outlives_copies(acl, &topics);
+    ended_access(image, context, name, catalog, &topics, is_relevant).into_iter().map(describe).collect()
+}
+
+impl SyncDraft<'_> {
+    /// Reports the administrators whom only the source has revoked or denied, while the mirror is paused after a migration,
+    /// or copies no topic. Such a user may be dismissed, or may be the target's only administrator. No `promote` may follow
+    /// that asks for a decision, so `verify` must fail.
+    pub(super) fn report_revoked_administrators(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
+        let image = self.image();
+        let is_paused_after_migration =
+            self.mirror.is_paused && image.mirrors().has_migrated_from(&self.mirror.cluster_id);
+        if topics.is_copying() && !is_paused_after_migration {
+            return;
+        }
+        let ended = ended_access(image, self.context, self.name, catalog, topics, controls_administration);
+        let findings = Vec::from_iter(ended.into_iter().map(|acl| self.revoked_administrator_finding(acl)));
+        self.findings.extend(findings);
+    }
+
+    fn revoked_administrator_finding(&self, acl: &Acl) -> MirrorFinding {
+        let is_last_acl = enclosing(&self.image().security().acls, acl).all(|other| other == acl);
+        let prerequisite = if is_last_acl && Authorizer::is_open_by_default(self.context.static_config) {
+            "First name another administrator with `highwater acl allow`, because a cluster without ACLs is open to \
+             everybody here. "
+        } else {
+            ""
+        };
+        let (cause, remedy) = match acl.permission {
+            Permission::Allow => (REVOKED_ADMINISTRATOR, format!("`{}` ends it", removal_command(acl))),
+            _ => (DENIED_ADMINISTRATOR, "`highwater acl deny` sets it".to_owned()),
+        };
+        let sentence = format!(
+            "{cause}: {acl}. {prerequisite}{remedy} here. To keep the access, run `highwater mirror create {} \
+             --exclude-acls USER`.",
+            self.name
+        );
+        MirrorFinding::new(FindingVerdict::Differs, sentence)
+    }
+}
+
+/// Returns the relevant grants that only the source has revoked, and the relevant denials that only the source has.
+fn ended_access<'a>(
+    image: &'a MetadataImage,
+    context: PlanContext<'_>,
+    name: &'a str,
+    catalog: &'a SourceCatalog,
+    topics: &TargetTopics,
+    is_relevant: impl Fn(&Acl) -> bool,
+) -> Vec<&'a Acl> {
     let Some((source, authorizer)) =
         catalog.acls.as_ref().zip(Authorizer::from_config(context.static_config))
     else {
@@ -38,9 +96,8 @@ pub fn revoked_access(
         mirrors.history().acl_exclusions(&catalog.cluster_id).chain([options.excluded_acls.as_str()]);
     let exclusions = Vec::from_iter(patterns.filter_map(compile_exclusion));
     // An exclusion declares that the target controls the ACL.
-    let is_compared = |acl: &Acl| {
-        outlives_copies(acl, &topics) && !exclusions.iter().any(|pattern| matches_acl(pattern, acl))
-    };
+    let is_compared =
+        |acl: &Acl| is_relevant(acl) && !exclusions.iter().any(|pattern| matches_acl(pattern, acl));
 
     let is_revoked = |grant: &Acl| {
         grant.permission == Permission::Allow
@@ -57,14 +114,8 @@ pub fn revoked_access(
                 || !topics.covered_by(denial, TopicOrigin::Promoted).is_empty())
             && allows_part_of(target, &authorizer, denial)
     };
-    let revoked = recorded.iter().filter(|acl| is_revoked(acl) && is_compared(acl));
-    let denied = source.iter().filter(|acl| is_missing_denial(acl) && is_compared(acl));
-    revoked
-        .map(|grant| format!("The source has removed {grant}. `{}` does so here.", removal_command(grant)))
-        .chain(
-            denied.map(|denial| format!("Only the source has {denial}. `highwater acl deny` sets it here.")),
-        )
-        .collect()
+    let revoked = recorded.iter().copied().filter(|acl| is_compared(acl) && is_revoked(acl));
+    revoked.chain(source.iter().filter(|acl| is_compared(acl) && is_missing_denial(acl))).collect()
 }
 
 /// Whether `acl` still decides about access to records once the copies are deleted. The next mirror of the source updates

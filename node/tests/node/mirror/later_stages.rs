@@ -471,3 +471,21 @@ fn a_later_mirror_adds_no_administrator_even_as_a_standby_of_a_forgotten_source(
         assert!(!acls.contains("eve") && !acls.contains("bob"), "{acls}");
     });
 }
+
+#[test]
+fn verify_fails_for_an_administrator_whom_both_clusters_had_or_the_source_denies() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        for cluster in [old, new] {
+            cluster.run_ok("acl allow --user ANONYMOUS --user leaver --user ops --operation all --cluster");
+        }
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        for change in ["acl remove --user leaver", "acl deny --user ops --operation all --cluster"] {
+            old.run_ok(change);
+            new.assert_output("mirror verify old", 1, "its user still administers this cluster");
+            new.run_ok(change);
+            new.run_ok("mirror verify old");
+        }
+    });
+}
