@@ -6,6 +6,7 @@
 //! deny ACL takes from a grant that is not excluded.
 
 use super::acl_advice::removal_advice;
+use super::acl_orphans::Orphans;
 use super::acl_overlap::{enclosing, intersect, is_contained, narrower_by_name, split_by_operation};
 use super::acls::{acl_difference_finding, is_fence, narrow_to_topic};
 use super::follow::SyncDraft;
@@ -34,6 +35,15 @@ fn allowed_parts<'a>(part: &'a Acl, acls: &'a Acls) -> impl Iterator<Item = (&'a
         .filter(|acl| acl.permission == Allow)
         .filter_map(move |grant| Some((grant, intersect(part, grant)?)))
         .filter(move |(_, common)| !is_contained(common, acls, Deny))
+}
+
+fn orphan_grant_finding(orphans: &Orphans, grant: &Acl) -> MirrorFinding {
+    let sentence = format!(
+        "This ACL is not copied, because it would open the records of {} that the source no longer shows: {grant}. \
+         `highwater acl allow` sets it here.",
+        format_name_list(&Vec::from_iter(orphans.covered_by(grant)))
+    );
+    MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
 }
 
 /// Checks one batch of ACL changes against the invariant.
@@ -102,13 +112,19 @@ impl<'a> AclGuard<'a> {
         }
         let missing = Vec::from_iter(self.missing_denials().map(|it| (it.clone(), binding_parts(it))));
         for grant in grants {
+            let Some(for_orphans) = self.orphan_restrictions(draft, &grant) else {
+                draft.findings.push(orphan_grant_finding(&draft.orphans, &grant));
+                self.withheld_grants.push(grant);
+                continue;
+            };
             let restrictions: Result<Vec<_>, _> = missing
                 .iter()
                 .map(|(denial, parts)| self.restrictions(draft, &grant, denial, parts).ok_or(denial))
                 .collect();
             match restrictions {
                 Ok(denials) => {
-                    for acl in SortedSet::from_iter(denials.concat()).into_iter().chain([grant]) {
+                    let denials = SortedSet::from_iter(denials.concat().into_iter().chain(for_orphans));
+                    for acl in denials.into_iter().chain([grant]) {
                         self.after.set(&acl, true);
                         created.push(acl);
                     }
@@ -150,11 +166,33 @@ impl<'a> AclGuard<'a> {
         exposed.iter().all(|part| self.was_denied(part)).then_some(exposed)
     }
 
+    /// Returns the deny ACLs that keep `grant` from giving new access to orphans. Returns `None` if they would take away
+    /// existing access, as one for all users does.
+    fn orphan_restrictions(&self, draft: &SyncDraft<'_>, grant: &Acl) -> Option<Vec<Acl>> {
+        let scopes = draft
+            .orphans
+            .covered_by(grant)
+            .map(|name| Acl { permission: Deny, ..narrow_to_topic(grant, name) });
+        let mut restrictions = Vec::new();
+        for scope in scopes {
+            let parts = split_by_operation(&scope);
+            let is_exposed = |part: &&Acl| !is_contained(part, &self.after, Deny) && !self.was_granted(part);
+            let exposed = Vec::from_iter(parts.iter().filter(is_exposed).cloned());
+            if !exposed.iter().all(|part| self.was_denied(part) && !draft.was_deleted_here(part)) {
+                return None;
+            }
+            restrictions.extend(if exposed == parts { vec![scope] } else { exposed });
+        }
+        Some(restrictions)
+    }
+
     fn admit_removals(&mut self, draft: &mut SyncDraft<'_>, mut removed: Vec<Acl>) -> Vec<Acl> {
         removed.sort_by_key(|acl| acl.permission == Deny);
         removed.retain(|acl| {
             self.after.set(acl, false);
-            let Some(finding) = self.last_acl_finding(acl).or_else(|| self.needed_acl_finding(acl)) else {
+            let Some(finding) =
+                self.last_acl_finding(&draft.orphans, acl).or_else(|| self.needed_acl_finding(acl))
+            else {
                 return true;
             };
             self.after.set(acl, true);
@@ -165,12 +203,15 @@ impl<'a> AclGuard<'a> {
     }
 
     /// Returns a finding if the removal of `acl`, which `self.after` already lacks, would open a topic that did not come
-    /// from the source.
-    fn last_acl_finding(&self, acl: &Acl) -> Option<MirrorFinding> {
+    /// from the source, or an orphan.
+    fn last_acl_finding(&self, orphans: &Orphans, acl: &Acl) -> Option<MirrorFinding> {
         if !self.is_open_by_default || !self.before.contains(acl) {
             return None;
         }
         let mut opened = self.topics.covered_by(acl, TopicOrigin::Unrelated);
+        if !is_fence(acl) {
+            opened.extend(orphans.covered_by(acl));
+        }
         opened.retain(|name| self.after.for_resource(Resource::topic(name)).next().is_none());
         (!opened.is_empty()).then(|| {
             let sentence = format!(

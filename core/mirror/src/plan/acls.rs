@@ -177,6 +177,7 @@ impl SyncDraft<'_> {
             desired.extend(self.retained_grants(source_acls, excluded, topics, &consumers));
             desired.extend(self.narrowed_grants(&desired, excluded, topics));
         }
+        desired.extend(self.orphan_denials(&desired));
         let exists_in_target = |acl: &Acl| image.security().acls.contains(acl);
         // Excluding a deny ACL must not silently widen any user's permissions.
         for acl in excluded.iter().filter(|acl| acl.permission == Permission::Deny && exists_in_target(acl)) {

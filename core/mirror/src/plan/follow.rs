@@ -3,6 +3,7 @@
 //!
 //! Each change passes the controller's usual validation, as if an operator had requested it.
 
+use super::acl_orphans::Orphans;
 use super::acl_stages::compile_exclusion;
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::awaited_copies::reserved_by_siblings;
@@ -99,6 +100,7 @@ fn plan_batch(
         is_add_only: image.mirrors().is_add_only(name) && !topics.should_follow_after_failover(),
         is_source_promoted: catalog.has_promoted_topic,
         may_source_be_closed: catalog.may_source_be_closed,
+        orphans: Orphans::find(image, name, catalog),
         consumed_topics: unread_records::consumed_topics(image, name),
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
@@ -171,6 +173,7 @@ pub(super) struct SyncDraft<'a> {
     pub(super) is_source_promoted: bool,
     /// Whether a resource without ACLs is open to everybody in the target, but perhaps not at the source.
     pub(super) may_source_be_closed: bool,
+    pub(super) orphans: Orphans,
     /// The copies that keep unread records for the groups that consume them.
     consumed_topics: SortedSet<TopicId>,
     pub(super) records: Vec<Record>,

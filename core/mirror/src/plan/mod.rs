@@ -6,6 +6,7 @@ mod acl_advice;
 mod acl_failover;
 mod acl_guard;
 mod acl_narrowing;
+mod acl_orphans;
 mod acl_overlap;
 mod acl_stages;
 mod acls;

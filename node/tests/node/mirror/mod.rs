@@ -12,6 +12,7 @@ mod later_stages;
 mod leftovers;
 mod local_clients;
 mod open_targets;
+mod orphans;
 mod producer_blocks;
 mod promotion;
 mod rehearsals;
