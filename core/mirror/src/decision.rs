@@ -12,8 +12,8 @@ pub enum Decision {
     /// No mirror copies the source's schema registry, or the target has subjects, versions or compatibility levels
     /// that may be those of a trial.
     Schemas,
-    /// A copy lacks records: the source deleted them before they were copied, a moved group has not read them, or the
-    /// source still keeps them.
+    /// A copy lacks records: the source deleted them before they were copied, a moved group has not read them, the
+    /// source still keeps them, or it hides their topic.
     Gaps,
     /// A copy lacks a topic setting that the operator had given to a deleted copy, or the source has lowered a retention
     /// limit since groups moved.

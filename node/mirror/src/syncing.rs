@@ -14,6 +14,7 @@ use highwater_core::security::Authorizer;
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
+use highwater_mirror::awaited_copies::awaited_copies;
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::decision::Decision;
@@ -120,6 +121,8 @@ pub(crate) struct SyncRoundState {
 struct CachedCatalog {
     /// Regular rounds reuse this result, because the source logs each probe that it denies.
     default_access: Option<DefaultAccess>,
+    /// The finding about hidden topics. For the same reason, regular rounds reuse it until the source's ACLs change.
+    hidden_topics: Option<MirrorFinding>,
     catalog: Arc<SourceCatalog>,
     read_at: Instant,
     findings: Vec<MirrorFinding>,
@@ -389,10 +392,17 @@ async fn sync_catalog(
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
     source.report_hidden_copies(&mirrors.host.image(), selection, &mut catalog).await?;
-    let cached_access = match &state.cached_catalog {
-        Some(last) if round_kind == SyncRoundKind::Regular => last.default_access,
-        _ => None,
+    let reusable = if round_kind == SyncRoundKind::Regular { state.cached_catalog.as_ref() } else { None };
+    let hidden_topics = match reusable {
+        Some(last)
+            if last.catalog.acls == catalog.acls && last.catalog.excluded_acls == catalog.excluded_acls =>
+        {
+            last.hidden_topics.clone()
+        }
+        _ => hidden_topics(&mirrors.host.image(), run).await?,
     };
+    catalog.findings.extend(hidden_topics.clone().map(|finding| finding.needing(Decision::Gaps)));
+    let cached_access = reusable.and_then(|last| last.default_access);
     let default_access = compare_default_access(mirrors, source, &mut catalog, cached_access).await?;
     let catalog = Arc::new(catalog);
     run.syncing.last_round.lock().catalog = Some(catalog.clone());
@@ -407,9 +417,21 @@ async fn sync_catalog(
             DefaultAccess::Open | DefaultAccess::NoAuthorizer => None,
         });
     }
-    state.cached_catalog =
-        Some(CachedCatalog { default_access, catalog, read_at: Instant::now(), findings: findings.clone() });
+    state.cached_catalog = Some(CachedCatalog {
+        default_access,
+        hidden_topics,
+        catalog,
+        read_at: Instant::now(),
+        findings: findings.clone(),
+    });
     Ok(findings)
+}
+
+/// Reports the selected topics that the source may be hiding. Other findings cover those that the target has or had.
+async fn hidden_topics(image: &MetadataImage, run: &MirrorRun) -> Result<Option<MirrorFinding>, SourceError> {
+    let (source, selection) = run.source()?;
+    let awaited = awaited_copies(image, &run.mirror.cluster_id, selection);
+    source.hidden_topics(selection, |name| image.topic(name).is_some() || awaited.contains(name)).await
 }
 
 /// Returns how the source treats a resource without ACLs, and notes in `catalog` whether it may be stricter than the

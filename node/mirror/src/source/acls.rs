@@ -141,15 +141,17 @@ impl SourceClient {
     }
 
     /// Returns a note on the selected topics that the source's ACLs name and the client's user may not describe. The
-    /// source does not reveal whether they exist. It logs each denial, so a running mirror does not repeat this check.
+    /// source does not reveal whether they exist. It logs each denial, so callers should not repeat this check needlessly.
+    /// Omits the names for which `is_known` holds.
     pub async fn hidden_topics(
         &self,
         selection: &MirrorSelection,
+        is_known: impl Fn(&str) -> bool,
     ) -> Result<Option<MirrorFinding>, SourceError> {
         let DescribeAclsResult::Read(acls, _) = self.describe_acls().await? else { return Ok(None) };
         let labels =
             SortedMap::from_iter(acls.iter().flat_map(|acl| selection.topics_suggested_by(acl, UNUSED_NAME)));
-        let names = Vec::from_iter(labels.keys().cloned());
+        let names = Vec::from_iter(labels.keys().filter(|name| !is_known(name)).cloned());
         let mut topics = self.metadata(Some(&names), false).await?.topics;
         topics.retain(|topic| topic.error_code == ErrorCode::TopicAuthorizationFailed);
         let mut hidden = Vec::from_iter(topics.iter().filter_map(|topic| labels.get(topic.name.as_ref()?)));
@@ -159,7 +161,7 @@ impl SourceClient {
         hidden.sort();
         let message = format!(
             "The source's ACLs name topics that the mirror's user may not describe: {}. If they exist, they are not copied \
-             until that user has the read and describe-configs permissions on them.",
+             until that user has the read and describe-configs permissions on them. --exclude-topics leaves them out.",
             format_name_list(&hidden)
         );
         Ok(Some(MirrorFinding::new(FindingVerdict::Note, message)))

@@ -1,6 +1,8 @@
 //! The reports of `verify`, `promote` and `delete` when the mirror is incomplete, and the remedies that they suggest.
 
-use super::harness::{Operator, eventually, numbers, start_broker, start_with_acls, with_test_settings};
+use super::harness::{
+    Operator, eventually, numbers, start_broker, start_with_acls, with_pair, with_test_settings,
+};
 use crate::broker::harness::{Broker, Serve};
 
 #[test]
@@ -386,4 +388,16 @@ fn a_copy_that_keeps_longer_stops_expiring_records_when_the_source_only_compacts
     new.run_ok("topic alter orders --config cleanup.policy=compact");
     new.assert_output("mirror verify old", 1, "0 to 4 were deleted here, and the source keeps them");
     new.assert_output("mirror promote old", 1, "--accept gaps");
+}
+
+#[test]
+fn a_standby_reports_a_new_topic_that_the_source_hides() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        new.run_ok(&format!("mirror create old --from {} --standby --interval 100ms --wait", old.address));
+        old.run_ok("acl allow --user app --operation all --topic secret");
+        new.until("mirror status", "may not describe: secret");
+        new.assert_output("mirror verify old", 1, "may not describe: secret");
+        new.run_ok("mirror create old --exclude-topics secret --wait");
+    });
 }

@@ -118,7 +118,7 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
 
     let mut findings =
         [catalog.missing_permissions.clone(), catalog.findings.clone(), groups.findings].concat();
-    findings.extend(source.hidden_topics(&selection).await.map_err(unreadable)?);
+    findings.extend(source.hidden_topics(&selection, |_| false).await.map_err(unreadable)?);
     findings.extend(groups.groups.iter().flat_map(SourceGroup::redelivery_findings));
     findings
         .extend(measured.problems.iter().map(|problem| MirrorFinding::new(FindingVerdict::Differs, problem)));
