@@ -10,9 +10,10 @@ use crate::offsets::{PartitionOffsets, TargetOffsets};
 use crate::promotion_points::copied_ends;
 use crate::rollback::{entries_from_earlier_copies, removal_record};
 use crate::saved_offsets::{list_offsets, reset_advice};
-use highwater_core::coordinator::group::MirroredGroupTopic;
+use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::{CommitOrigin, MetadataImage, Record};
+use highwater_core::sorted::SortedMap;
 use highwater_core::text::shell_quote;
 
 /// Lowers each offset to the point at which the topic `id` became writable, and omits it if that point is unknown.
@@ -54,10 +55,17 @@ pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
     records
 }
 
-/// Reports each entry in a topic that the mirror copies again.
-pub(crate) fn findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
+/// Reports each entry in a topic that the mirror copies again, unless its group is known to have reached the offsets.
+pub(crate) fn findings(
+    image: &MetadataImage,
+    mirror: &str,
+    groups: &SortedMap<String, MirroredGroupStatus>,
+) -> Vec<MirrorFinding> {
     let mut entries = entries_from_earlier_copies(image, mirror, CommitOrigin::Doubtful);
-    entries.retain(|(.., topic)| image.mirrors().role_of(topic.id).is_some());
+    entries.retain(|(key, saved, topic)| {
+        let current = groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
+        image.mirrors().role_of(topic.id).is_some() && !has_reached(current, &saved.offsets)
+    });
     let findings = entries.into_iter().map(|(key, saved, topic)| {
         let text = format!(
             "the group {} may repeat records that it read in the deleted copy.{} After a trial or a rehearsal, its \

@@ -106,7 +106,7 @@ pub fn findings_for_groups(
     }
     findings.extend(unsaved_findings(image, mirror));
     findings.extend(unselected_findings(image, mirror, selection));
-    findings.extend(doubtful_offsets::findings(image, mirror));
+    findings.extend(doubtful_offsets::findings(image, mirror, groups));
     findings.extend(idle_groups::unmatched_findings(image, mirror, selection));
     findings
 }

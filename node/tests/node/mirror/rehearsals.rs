@@ -335,3 +335,16 @@ fn excluding_a_group_keeps_its_restored_offsets_on_a_standby() {
         assert_eq!(committed(new), 8);
     });
 }
+
+#[test]
+fn a_group_that_a_rehearsal_rewound_is_not_told_to_skip_records() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 6);
+        new.mirror(old);
+        new.run_ok("mirror failover old");
+        commit(new, 0);
+        new.run_ok("topic delete orders");
+        let output = new.mirror(old);
+        assert!(!output.contains("may repeat records"), "{output}");
+    });
+}
