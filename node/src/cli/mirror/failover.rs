@@ -121,7 +121,7 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     found.notes.extend(may_lack_schemas.then(|| LATE_SCHEMAS.to_owned()));
     // A promotion copies every record, so no group is ahead of its output.
     if before.topics.iter().any(|topic| !matches!(topic.phase, MirrorPhase::Promoted(_))) {
-        found.notes.extend(how_to_rewind(&before));
+        found.notes.extend(how_to_rewind(&before, scope));
     }
     found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())?;
@@ -173,7 +173,7 @@ fn damaged_copies(status: &MirrorStatus) -> Vec<String> {
 
 /// Explains how to rewind groups whose offsets may be ahead of their copied output. The source does not record which
 /// group wrote which records. Resetting to a timestamp would move a lagging group forward.
-fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
+fn how_to_rewind(status: &MirrorStatus, scope: &MirrorScope) -> Option<String> {
     // A controller that has never read the source knows the copied groups only as unsettled.
     let groups = status.copied_groups.iter().chain(&status.details.unsettled_groups);
     let groups = Vec::from_iter(SortedSet::from_iter(groups));
@@ -182,6 +182,15 @@ fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
         [] => "those that `highwater group list` shows".to_owned(),
         _ => format_name_list(&groups),
     };
+    // The status does not say which topics a group reads, so the advice must not reach the remaining copies.
+    if !scope.topics.is_empty() {
+        return Some(format!(
+            "If one of these groups reads a failed-over topic and also produces, its offsets may be ahead of its copied \
+             output: {names}. Before you start it, `highwater group reset-offsets GROUP --topic TOPIC --to-earliest \
+             --execute` lets it process that topic again. With --shift-by -N instead of --to-earliest, it repeats N \
+             offsets of each partition."
+        ));
+    }
     let group = if let [only] = groups.as_slice() { only.as_str() } else { "GROUP" };
     Some(format!(
         "If one of these groups produces, its offsets may be ahead of its copied output: {names}. Before you start it, \

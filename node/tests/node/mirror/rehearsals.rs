@@ -348,3 +348,14 @@ fn a_group_that_a_rehearsal_rewound_is_not_told_to_skip_records() {
         assert!(!output.contains("may repeat records"), "{output}");
     });
 }
+
+#[test]
+fn a_partial_failover_does_not_advise_rewinding_all_topics() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 6);
+        old.run_ok("topic create refunds");
+        new.mirror(old);
+        let output = new.assert_output("mirror failover old refunds", 0, "GROUP --topic TOPIC --to-earliest");
+        assert!(!output.contains("--all-topics"), "{output}");
+    });
+}
