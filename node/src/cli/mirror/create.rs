@@ -176,7 +176,11 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let known_options = known.as_ref().map(|known| known.details.options.clone()).unwrap_or_default();
         let previous =
             known.as_ref().and_then(|known| MirrorSelection::compile(&known.mirror, &known_options).ok());
+        let was_copying_acls = known.as_ref().is_some_and(|known| known.mirror.should_copy_rules);
         let (mut mirror, options) = args.definition(known)?;
+        if was_copying_acls && !mirror.should_copy_rules {
+            report_revoked_access(&client, &args.name).await?;
+        }
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {
@@ -241,6 +245,14 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         }
         Ok(())
     })
+}
+
+/// Names the access that the source has ended and the target still gives, because `--no-acls` ends that comparison.
+async fn report_revoked_access(client: &Client, name: &str) -> Result<(), CliError> {
+    for cause in controller::dry_run_notes(client, DryRunRequest::RevokedAccess(name.to_owned())).await? {
+        note(format!("with --no-acls, this mirror no longer reports this difference: {cause}"));
+    }
+    Ok(())
 }
 
 /// Sends the dry run `command`, and prints its notes. Fails if `--wait` would find nothing to copy.

@@ -368,3 +368,15 @@ fn abandoning_a_paused_trial_does_not_keep_a_revoked_administrator_silently() {
         new.run_ok(delete);
     });
 }
+
+#[test]
+fn turning_acls_off_names_the_access_that_the_source_has_revoked() {
+    with_pair(start_with_acls, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.run_ok("acl remove --user eve");
+        new.assert_output("mirror delete old", 1, "--keep-revoked-grants");
+        new.assert_output("mirror create old --no-acls", 0, "this difference: The source has removed allow");
+    });
+}
