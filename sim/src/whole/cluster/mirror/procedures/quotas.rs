@@ -135,6 +135,8 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.select_mirror("quota");
     session.mirror.topics = format!("{TOPIC}|{DEAD_LETTER_TOPIC}");
     session.mirror.should_copy_rules = true;
+    // A target without an authorizer still has the migration's ACLs. The source has removed them, so this mirror does too.
+    session.acls.clear();
     session.findings.tolerate("no ACL here lets anybody write");
     session.findings.tolerate("Only this cluster has these quotas");
     session.define().await?;
