@@ -460,9 +460,6 @@ impl SyncDraft<'_> {
             }
             let finding = if is_excluded && !is_revoked {
                 retained_exclusion_finding(acl, "while the clients of a promoted topic may need it", topics)
-            } else if !is_excluded && is_administrative(acl) && !topics.is_copying() {
-                // `report_revoked_administrators` describes this grant.
-                return false;
             } else {
                 self.withheld_removal_finding(acl, topics, access)
             };

@@ -99,10 +99,12 @@ fn ended_access<'a>(
     let is_compared =
         |acl: &Acl| is_relevant(acl) && !exclusions.iter().any(|pattern| matches_acl(pattern, acl));
 
+    // Another source that has no topic here, such as that of a rehearsal, needs none of its grants.
+    let has_unrelated_topic = topics.names(TopicOrigin::Unrelated).next().is_some();
     let is_revoked = |grant: &Acl| {
         grant.permission == Permission::Allow
             && target.contains(grant)
-            && !topics.is_recorded_by_other_source(grant)
+            && !(has_unrelated_topic && topics.is_recorded_by_other_source(grant))
             && !source.iter().any(|other| other == grant || is_part_of_grant(grant, other))
     };
     // A denial for all users is part of a cutover, and a recorded one is missing because an operator has deleted it.

@@ -489,3 +489,21 @@ fn verify_fails_for_an_administrator_whom_both_clusters_had_or_the_source_denies
         }
     });
 }
+
+#[test]
+fn a_rehearsal_with_another_source_does_not_hide_a_revoked_administrator() {
+    with_pair(start_with_acls, |old, new| {
+        let staging_source = start_with_acls();
+        let staging = Operator::at(staging_source.address());
+        for cluster in [old, &staging] {
+            cluster.run_ok("topic create orders");
+            cluster.run_ok("acl allow --user ANONYMOUS --user leaver --operation all --cluster");
+        }
+        new.mirror(&staging);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        new.run_ok("mirror promote old --accept acls");
+        old.run_ok("acl remove --user leaver");
+        new.assert_output("mirror verify old", 1, "its user still administers this cluster");
+    });
+}
