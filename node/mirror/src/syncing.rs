@@ -401,7 +401,7 @@ async fn sync_catalog(
         }
         _ => hidden_topics(&mirrors.host.image(), run).await?,
     };
-    catalog.findings.extend(hidden_topics.clone().map(|finding| finding.needing(Decision::Gaps)));
+    catalog.findings.extend(hidden_topics.clone());
     let cached_access = reusable.and_then(|last| last.default_access);
     let default_access = compare_default_access(mirrors, source, &mut catalog, cached_access).await?;
     let catalog = Arc::new(catalog);
@@ -428,10 +428,16 @@ async fn sync_catalog(
 }
 
 /// Reports the selected topics that the source may be hiding. Other findings cover those that the target has or had.
+///
+/// The ACLs may have outlived their topics, so a migration gets only a note: its source keeps whatever is hidden. A standby
+/// must be complete before its source is lost.
 async fn hidden_topics(image: &MetadataImage, run: &MirrorRun) -> Result<Option<MirrorFinding>, SourceError> {
     let (source, selection) = run.source()?;
     let awaited = awaited_copies(image, &run.mirror.cluster_id, selection);
-    source.hidden_topics(selection, |name| image.topic(name).is_some() || awaited.contains(name)).await
+    let finding =
+        source.hidden_topics(selection, |name| image.topic(name).is_some() || awaited.contains(name)).await?;
+    let is_standby = image.mirrors().is_standby(&run.name);
+    Ok(finding.map(|finding| if is_standby { finding.needing(Decision::Gaps) } else { finding }))
 }
 
 /// Returns how the source treats a resource without ACLs, and notes in `catalog` whether it may be stricter than the

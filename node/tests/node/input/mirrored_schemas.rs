@@ -420,7 +420,7 @@ fn subjects_that_the_source_hides_stay_and_need_a_decision() {
     // The subject's first ACL hides it from everybody else.
     source.run("acl allow --user ann --operation read --topic com.Shared").ok();
     let hidden = "has subjects that the mirror's user may not describe";
-    target.run("mirror promote old").assert_exit(1, &[hidden, "--accept gaps,schemas"]);
+    target.run("mirror promote old").assert_exit(1, &[hidden, "--accept schemas"]);
     assert!(query(&target, "schema list").contains("com.Shared"));
     assert!(target.run(&format!("mirror check {source_flags}")).out.contains(hidden));
 }

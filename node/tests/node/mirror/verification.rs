@@ -401,3 +401,13 @@ fn a_standby_reports_a_new_topic_that_the_source_hides() {
         new.run_ok("mirror create old --exclude-topics secret --wait");
     });
 }
+
+#[test]
+fn a_migration_notes_the_topics_that_the_source_may_be_hiding() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        new.mirror(old);
+        old.run_ok("acl allow --user app --operation all --topic secret");
+        new.assert_output("mirror promote old", 0, "may not describe: secret");
+    });
+}
