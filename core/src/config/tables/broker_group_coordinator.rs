@@ -15,6 +15,8 @@ definitions! {
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Minimum time, in milliseconds, between successive assignments of partitions in a KIP-848 \
          consumer group. A group can override this setting with consumer.assignment.interval.ms.";
+    "group.consumer.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Whether Kafka computes the assignments of KIP-848 consumer groups on a background thread.";
     "group.consumer.assignors", List, Some("uniform,range"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Assignors that distribute partitions over the members of a KIP-848 consumer group. If the \
          members do not request an assignor, the group uses the first in this list.";
@@ -81,6 +83,8 @@ definitions! {
     "group.share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Minimum time, in milliseconds, between successive assignments of partitions in a share group. A \
          group can override this setting with share.assignment.interval.ms.";
+    "group.share.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Whether Kafka computes the assignments of share groups on a background thread.";
     "group.share.assignors", List, Some("simple"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Assignors that distribute partitions over the members of a share group.";
     "group.share.delivery.count.limit", Int, Some("5"), ValidValues::Between(2, 10), Medium, ReadOnly, Implemented,
@@ -150,6 +154,8 @@ definitions! {
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Minimum time, in milliseconds, between successive assignments of tasks in a streams group. A \
          group can override this setting with streams.assignment.interval.ms.";
+    "group.streams.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Whether Kafka computes the assignments of streams groups on a background thread.";
     "group.streams.assignors", List, Some("sticky"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Assignors that Kafka offers to streams groups.";
     "group.streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,

@@ -10,6 +10,8 @@ definitions! {
     "consumer.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Minimum time, in milliseconds, between successive assignments of partitions in a KIP-848 \
          consumer group.";
+    "consumer.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Whether Kafka computes the assignments of this KIP-848 consumer group on a background thread.";
     "consumer.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Heartbeat interval, in milliseconds, for the members of a KIP-848 consumer group.";
     "consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
@@ -35,6 +37,8 @@ definitions! {
          Other records are delivered during the delay. With 0, the record is redelivered immediately.";
     "share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Minimum time, in milliseconds, between successive assignments of partitions in a share group.";
+    "share.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Whether Kafka computes the assignments of this share group on a background thread.";
     "share.auto.offset.reset", String, Some("latest"), ValidValues::OffsetReset, Medium, ClusterWide, Implemented,
         "Where a new share group begins to read: 'earliest', 'latest', or 'by_duration:' followed by a \
          duration. For example, by_duration:PT1H starts with the records from one hour ago.";
@@ -64,6 +68,8 @@ definitions! {
         "Minimum time, in milliseconds, between successive assignments of tasks in a streams group.";
     "streams.assignor.name", String, None, ValidValues::Any, Medium, ClusterWide, Accepted,
         "Assignor that Kafka uses for this streams group.";
+    "streams.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Whether Kafka computes the assignments of this streams group on a background thread.";
     "streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Heartbeat interval, in milliseconds, for the members of a streams group.";
     "streams.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
