@@ -129,6 +129,10 @@ fn random_faults(rng: &mut Rng, disk: &SimDisk) -> DiskFaults {
     match rng.below(4) {
         0 => DiskFaults { append_error_permille: 50, ..DiskFaults::default() },
         1 => DiskFaults { capacity_bytes: Some(disk.used_bytes()), ..DiskFaults::default() },
-        _ => DiskFaults { sync_error_permille: 100, ..DiskFaults::default() },
+        kind => DiskFaults {
+            sync_error_permille: 100,
+            is_sync_error_disk_full: kind == 3,
+            ..DiskFaults::default()
+        },
     }
 }

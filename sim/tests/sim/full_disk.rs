@@ -146,3 +146,51 @@ fn node_starts_on_a_full_disk_by_freeing_preallocated_space() {
     let dir = open_dir(&disk);
     assert_eq!(open(&dir, "words", 3, &LogConfig::default()).end(), Offset(0));
 }
+
+#[test]
+fn the_journal_recovers_from_a_sync_that_found_the_disk_full() {
+    use highwater_broker::runtime::background::BackgroundWorker;
+    use highwater_broker::storage::log::{
+        FlushScope, FlushTicket, JournalCheckpointer, JournalConfig, JournaledLog,
+    };
+    use highwater_core::time::Instant;
+    use std::time::Duration;
+
+    struct Owner;
+    impl JournaledLog for Owner {
+        fn on_synced(&self, _: &FlushTicket, _: std::io::Result<()>) {}
+    }
+
+    let disk = SimDisk::new(1);
+    let dir = open_dir(&disk);
+    let config = LogConfig { journal_append_bytes_max: Some(5000), ..LogConfig::default() };
+    let mut log = open(&dir, "t", 1, &config);
+    let journal_config = JournalConfig { bytes_max: 1 << 20, checkpoint_interval: Duration::from_secs(1) };
+    let mut checkpointer = JournalCheckpointer::new(dir.journal().clone(), journal_config);
+    let mut run_checkpointer = |second| checkpointer.step(Instant::ZERO + Duration::from_secs(second));
+    let owner = Arc::new(Owner);
+    let stage = |log: &mut Log| {
+        let owner = Arc::downgrade(&owner);
+        append(log, 100) && log.flush_to_journal(owner)
+    };
+
+    assert!(!stage(&mut log), "the first write only requests the journal");
+    let job = log.flush_job(FlushScope::All).expect("the log has an unsynced record");
+    log.complete_flush(&job.ticket, job.run(&disk)).expect("the disk works");
+    run_checkpointer(0);
+    assert!(stage(&mut log));
+    dir.journal().run_once();
+    run_checkpointer(0);
+
+    disk.inject(DiskFaults {
+        sync_error_permille: 1000,
+        is_sync_error_disk_full: true,
+        ..DiskFaults::default()
+    });
+    run_checkpointer(2);
+    assert!(dir.journal().used_percent() > 0, "the journal has the only durable copy");
+    disk.inject(DiskFaults::default());
+    run_checkpointer(4);
+    assert_eq!(dir.journal().used_percent(), 0);
+    assert_eq!(open(&open_dir(&disk.power_cut()), "t", 1, &config).end(), Offset(2));
+}

@@ -7,6 +7,8 @@ pub struct DiskFaults {
     pub append_error_permille: u32,
     /// The probability, in permille, that a sync fails and drops the unsynced writes.
     pub sync_error_permille: u32,
+    /// Whether a failed sync of a file reports a full disk, as on NFS or a thinly provisioned volume.
+    pub is_sync_error_disk_full: bool,
     /// The probability, in permille, that a read returns one flipped bit. The file stays intact.
     pub read_flip_permille: u32,
     /// The probability, in permille, that an append or a file sync completes asynchronously. Appends to the

@@ -364,7 +364,12 @@ impl SimDiskState {
             // The oracles tolerate data lost in a failed sync. Clear the volatile files, so that the node does
             // not report the loss as corruption.
             self.contents.volatile.clear();
-            return Err(io::Error::other("injected sync error"));
+            let kind = if self.faults.is_sync_error_disk_full {
+                io::ErrorKind::StorageFull
+            } else {
+                io::ErrorKind::Other
+            };
+            return Err(io::Error::new(kind, "injected sync error"));
         }
         inode.sync();
         Ok(())

@@ -410,18 +410,24 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
         }
     };
     let (len, len_before) = (content.len() as u64, file.len()?);
+    let reserved_bytes = (2 * len).max(SMALL_FILE_BYTES);
     file.write_now(0, content)?;
     if len < len_before {
         file.truncate(len)?;
     }
     if len != len_before {
         // Preallocation is best effort, and fails on a full disk.
-        let _ = file.preallocate(0, (2 * len).max(SMALL_FILE_BYTES));
+        let _ = file.preallocate(0, reserved_bytes);
     }
     file.sync_now()?;
     drop(file);
-    if disk.exchange(&temp_path, path).is_err() {
+    if let Err(error) = disk.exchange(&temp_path, path) {
         disk.rename(&temp_path, path)?;
+        if error.kind() != io::ErrorKind::NotFound {
+            // The file system cannot swap names. A new file takes over the space that the rename has freed.
+            let next = disk.open(&temp_path, OpenMode::CreateEmpty);
+            let _ = next.and_then(|next| next.preallocate(0, reserved_bytes));
+        }
     }
     disk.sync_dir(dir).now()
 }

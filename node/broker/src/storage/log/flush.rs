@@ -307,8 +307,10 @@ impl Log {
         let directory = self.dir.file_name().and_then(|name| name.to_str()).expect("topic names are ASCII");
         let entry = JournalEntry { partition: self.tp, directory, start, bytes };
         let ticket = self.flush.ticket(self.end(), self.end_position(), FlushMedium::Journal);
-        let is_staged =
-            self.journal.stage(&entry, JournaledSegment { file: self.active().file.clone(), ticket, owner });
+        let is_staged = self.journal.stage(
+            &entry,
+            JournaledSegment { partition: self.tp, file: self.active().file.clone(), ticket, owner },
+        );
         if is_staged {
             self.flush.journal_tail.mark_staged();
         }

@@ -66,7 +66,7 @@ impl JournalCheckpointer {
             tracing::warn!(
                 %error,
                 "failed to create or recycle the journal; durable writes may be slower until a retry succeeds. If the \
-                 disk is full, free space. After a failed sync, repair the disk and restart the node"
+                 disk is full, free space. After any other failed sync, repair the disk and restart the node"
             );
             self.journal.with_active(ActiveJournal::release_removed_files);
             self.retry_at = now + self.config.checkpoint_interval;
@@ -159,13 +159,6 @@ impl Journal {
             checkpointing: Vec::new(),
         }));
         tracing::info!(bytes, "created the journal for durable acknowledgements");
-        if bytes < bytes_max / 2 {
-            tracing::warn!(
-                bytes,
-                "the journal is much smaller than highwater.journal.bytes, because the disk has little free space. \
-                 Durable writes may be slower until you free space and restart the node"
-            );
-        }
         Ok(())
     }
 
@@ -178,7 +171,12 @@ impl Journal {
             active.checkpointing.split_off(active.checkpointing.len().saturating_sub(count))
         };
         let segments = self.with_active(take_next).unwrap_or_default();
-        let results = self.files.context.workers.map(&segments, JournaledSegment::sync);
+        let mut results = self.files.context.workers.map(&segments, JournaledSegment::sync);
+        for (segment, result) in segments.iter().zip(&mut results) {
+            if result.as_ref().is_err_and(LogError::is_disk_full) && self.rewrite(segment).is_ok() {
+                *result = Ok(());
+            }
+        }
         let remaining = self.with_active(|active| {
             let failed = segments.iter().zip(&results).filter(|(_, result)| result.is_err());
             active.checkpointing.splice(..0, failed.map(|(segment, _)| segment.clone()));

@@ -41,6 +41,7 @@ pub trait JournaledLog: Send + Sync {
 /// A segment file that has entries in the journal.
 #[derive(Clone, Debug)]
 pub(super) struct JournaledSegment {
+    pub(super) partition: TopicPartition,
     pub(super) file: Arc<SegmentFile>,
     /// The ticket of the segment's last entry.
     pub(super) ticket: FlushTicket,
@@ -61,16 +62,14 @@ impl JournaledSegment {
 struct SegmentSet(SortedMap<TopicPartition, Vec<JournaledSegment>>);
 
 impl SegmentSet {
-    fn insert(&mut self, partition: TopicPartition, segment: JournaledSegment) {
-        let segments = self.0.entry(partition).or_default();
+    fn insert(&mut self, segment: JournaledSegment) {
+        let segments = self.0.entry(segment.partition).or_default();
         segments.retain(|known| !Arc::ptr_eq(&known.file, &segment.file));
         segments.push(segment);
     }
 
     fn extend(&mut self, newer: &Self) {
-        for (partition, segments) in newer.0.iter() {
-            segments.iter().for_each(|segment| self.insert(*partition, segment.clone()));
-        }
+        newer.0.values().flatten().for_each(|segment| self.insert(segment.clone()));
     }
 
     fn into_segments(self) -> impl Iterator<Item = JournaledSegment> {
@@ -170,9 +169,8 @@ impl Journal {
 
     /// Adds an entry to the next frame. Returns `false` if the journal does not exist or cannot take the entry.
     pub(super) fn stage(&self, entry: &JournalEntry<'_>, segment: JournaledSegment) -> bool {
-        let staged = self.with_active(|active| {
-            active.ring.stage(entry).then(|| active.staged.insert(entry.partition, segment))
-        });
+        let staged =
+            self.with_active(|active| active.ring.stage(entry).then(|| active.staged.insert(segment)));
         let is_staged = staged.flatten().is_some();
         if is_staged {
             self.writer_notifier.notify();

@@ -4,6 +4,7 @@
 //! as if each acknowledgement had synced them. An interrupted replay is simply repeated.
 
 use super::files::{JournalFiles, RING_FILE, STATE_FILE};
+use super::{Journal, JournaledSegment};
 use crate::storage::disk::OpenMode;
 use crate::storage::log::error::is_data_loss;
 use crate::storage::log::identity::{self, METADATA_FILE};
@@ -73,6 +74,25 @@ pub fn verify_journal(context: LogContext, dir: &Path) -> Result<u64, ReplayErro
     let Some(scan) = files.scan()? else { return Ok(0) };
     check_intact(&scan)?;
     Ok(scan.writes.values().flatten().map(|write| write.bytes.len() as u64).sum())
+}
+
+impl Journal {
+    /// Writes the entries of `segment` to its file again, and syncs it. The kernel has dropped those bytes after a
+    /// sync that found the disk full, so a mere retry would succeed without writing them (ST-01).
+    pub(super) fn rewrite(&self, segment: &JournaledSegment) -> io::Result<()> {
+        // The lock makes a log wait before it truncates or replaces these bytes.
+        let _revocations = self.stored_state.lock();
+        let scan = self.files.scan().map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
+        check_intact(&scan).map_err(io::Error::other)?;
+        let file = segment.file.handle()?;
+        let path = segment.file.path();
+        for (name, writes) in &scan.writes {
+            if name.partition == segment.partition && path.ends_with(file_name(name.base, LOG_EXTENSION)) {
+                writes.iter().try_for_each(|write| file.write_now(write.position, &write.bytes))?;
+            }
+        }
+        file.sync_now()
+    }
 }
 
 impl DataDir {
