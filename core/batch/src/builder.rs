@@ -87,13 +87,6 @@ impl BatchBuilder {
         self
     }
 
-    /// Marks the batch as [durable](BatchAttributes::is_durable).
-    #[must_use]
-    pub const fn durable(mut self) -> Self {
-        self.header.attributes = self.header.attributes.durable();
-        self
-    }
-
     /// Marks the batch as part of a transaction.
     #[must_use]
     pub const fn transactional(mut self) -> Self {

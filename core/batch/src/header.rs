@@ -25,8 +25,7 @@ impl BatchAttributes {
     const TRANSACTIONAL: i16 = 0x10;
     const CONTROL: i16 = 0x20;
     const DELETE_HORIZON: i16 = 0x40;
-    /// Highwater's own flag. Kafka assigns bits from the lowest upwards, and readers ignore unassigned ones.
-    const DURABLE: i16 = 0x4000;
+    // Release 0.2.0 set the bit 0x4000 in stored batches, so it must not get another meaning.
 
     /// Returns the compression codec of the records, or `Err` with the codec id if the id is unknown.
     pub const fn codec(self) -> Result<Codec, i16> {
@@ -57,16 +56,6 @@ impl BatchAttributes {
     /// (KIP-534).
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
-    }
-
-    /// Whether every replica must flush the batch before it confirms it, even in a non-durable topic.
-    pub const fn is_durable(self) -> bool {
-        self.0 & Self::DURABLE != 0
-    }
-
-    #[must_use]
-    pub(crate) const fn durable(self) -> Self {
-        Self(self.0 | Self::DURABLE)
     }
 
     /// Returns these attributes with the codec replaced.

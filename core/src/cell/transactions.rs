@@ -34,9 +34,6 @@ const VERIFY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The maximum number of writes per producer that can wait for the coordinator to verify their transaction.
 /// Clients have at most five requests in flight.
 const PENDING_WRITES_MAX: usize = 16;
-/// The maximum number of producers for which a partition remembers the sequence of a batch that it rejected
-/// because the transaction could not be verified yet.
-const REJECTED_PRODUCERS_MAX: usize = 1000;
 
 /// Identifies the transaction to which a produce or offset commit request belongs.
 #[derive(Clone, Copy, Debug)]
@@ -78,22 +75,13 @@ impl<L> PendingVerification<L> {
 /// A partition's state for verifying transactions with their coordinators before it accepts their writes.
 pub(super) struct TransactionVerifications<L> {
     pending: SortedMap<ProducerIdAndEpoch, PendingVerification<L>>,
-    /// For each producer, the lowest base sequence of the batches that were rejected because their transaction
-    /// could not be verified yet. The producer will retry that batch. While the log does not know the producer
-    /// and would accept any sequence, this prevents a later batch from being appended first.
-    rejected_sequences: SortedMap<ProducerIdAndEpoch, Sequence>,
     pub(super) due_at: Option<Instant>,
     pub(super) unsent: Vec<TxnMessage>,
 }
 
 impl<L> TransactionVerifications<L> {
     pub(super) const fn new() -> Self {
-        Self {
-            pending: SortedMap::new(),
-            rejected_sequences: SortedMap::new(),
-            due_at: None,
-            unsent: Vec::new(),
-        }
+        Self { pending: SortedMap::new(), due_at: None, unsent: Vec::new() }
     }
 }
 
@@ -145,7 +133,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
         if let Some(verification) = self.verifications.pending.get_mut(&producer) {
             return match verification.writes.len() < PENDING_WRITES_MAX {
                 true => verification.writes.push_back(write),
-                false => self.reject_write(producer, write, ErrorCode::CoordinatorNotAvailable),
+                false => self.reject_write(write, ErrorCode::CoordinatorNotAvailable),
             };
         }
         let state = self.replica.producers().get(producer.id);
@@ -187,31 +175,22 @@ impl<W, L: 'static> PartitionCell<W, L> {
         match write {
             TransactionalWrite::Batch(token, batch, acks) => {
                 let base_sequence = batch.header().base_sequence;
-                let first = if has_implicit_add {
-                    Some(Sequence(0))
-                } else {
-                    self.verifications.rejected_sequences.get(&producer).copied()
-                };
-                if let Some(first) =
-                    first.filter(|first| is_leader && known_epoch.is_none() && *first < base_sequence)
-                {
-                    let error =
-                        SequenceError::OutOfOrder { base_sequence, last_sequence: Sequence(first.0 - 1) };
+                if has_implicit_add && is_leader && known_epoch.is_none() && base_sequence > Sequence(0) {
+                    let error = SequenceError::OutOfOrder { base_sequence, last_sequence: Sequence(-1) };
                     return self.reject_batch(token, error.into());
                 }
-                self.verifications.rejected_sequences.remove(&producer);
                 self.handle_input(now, ReplicaInput::Produce { token, batch, acks, leader_epoch: None });
             }
             // Check the epoch first: if the replica rejected the append, the coordinator would reload its log.
             _ if is_leader && !guard!(ProducerEpochNotStale, known_epoch <= Some(producer.epoch)) => {
-                self.reject_write(producer, write, ErrorCode::ProducerFenced);
+                self.reject_write(write, ErrorCode::ProducerFenced);
             }
             _ if self
                 .coordinators
                 .get::<GroupCoordinator>()
                 .is_some_and(|groups| groups.has_unreplayed_marker_for(producer.id)) =>
             {
-                self.reject_write(producer, write, ErrorCode::CoordinatorLoadInProgress);
+                self.reject_write(write, ErrorCode::CoordinatorLoadInProgress);
             }
             TransactionalWrite::Offsets(request, callback) => {
                 self.coordinators.request::<GroupCoordinator>(now, *request, callback);
@@ -221,7 +200,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
 
     /// Rejects a write, and translates the transaction coordinator's error into a code that clients expect for
     /// this request type.
-    fn reject_write(&mut self, producer: ProducerIdAndEpoch, write: TransactionalWrite<L>, error: ErrorCode) {
+    fn reject_write(&mut self, write: TransactionalWrite<L>, error: ErrorCode) {
         let code = if error == ErrorCode::ProducerFenced { ErrorCode::InvalidProducerEpoch } else { error };
         let (token, batch) = match write {
             TransactionalWrite::Batch(token, batch, _) => (token, batch),
@@ -231,12 +210,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
         };
         let (code, message) = match code {
             ErrorCode::CoordinatorNotAvailable => {
-                let rejected_sequences = &mut self.verifications.rejected_sequences;
-                if rejected_sequences.len() >= REJECTED_PRODUCERS_MAX {
-                    rejected_sequences.pop_first();
-                }
-                let first = rejected_sequences.entry(producer).or_insert(batch.header().base_sequence);
-                *first = batch.header().base_sequence.min(*first);
+                self.replica.record_refusal(batch.header());
                 // Producers retry after this code. They do not expect coordinator errors in a produce response.
                 (ErrorCode::NotEnoughReplicas, "the coordinator of the transaction has not confirmed it yet")
             }
@@ -326,7 +300,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
         // The other writes arrived after the verification request and may belong to the next transaction, so
         // they are verified again.
         if let Some(first) = writes.pop_front() {
-            self.reject_write(producer, first, error);
+            self.reject_write(first, error);
         }
         for write in writes {
             self.verify_and_write(
@@ -353,9 +327,9 @@ impl<W, L: 'static> PartitionCell<W, L> {
                 .map(|verification| verification.next_request(now)),
         );
         *due_at = pending.values().map(|verification| verification.retry_at).min();
-        for (producer, verification) in expired {
+        for (_, verification) in expired {
             for write in verification.writes {
-                self.reject_write(producer, write, ErrorCode::CoordinatorNotAvailable);
+                self.reject_write(write, ErrorCode::CoordinatorNotAvailable);
             }
         }
     }

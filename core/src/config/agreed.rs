@@ -7,7 +7,7 @@
 
 use super::layers::{ConfigLayers, ConfigMap};
 use super::value::{parse_boolean, parse_long, split_list};
-use super::{BROKER, SettingDefinition, TOPIC};
+use super::{BROKER, SettingDefinition, TOPIC, min_isr};
 
 /// The rule that selects, from two values of a setting, the value with the lower risk of data loss.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +22,8 @@ enum SafetyRule {
     /// If two nodes configure different lists for the setting, only the items in both lists apply. The result
     /// may be empty.
     Intersection,
+    /// Like `Larger`, for `min.insync.replicas`, whose default is no number.
+    LargerMinIsr,
 }
 
 /// A broker setting that must have the same value on all nodes. If the nodes' static configurations differ, the
@@ -50,7 +52,7 @@ pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 pub(crate) const AGREED_SETTINGS: &[AgreedSetting] = &[
     // The controller's eligible leader replicas (KIP-966) are complete only if the leader commits nothing while
     // the ISR is smaller than the minimum that the controller uses.
-    AgreedSetting::topic_default(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, SafetyRule::Larger),
+    AgreedSetting::topic_default(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, SafetyRule::LargerMinIsr),
     // A follower acknowledges unflushed records unless it has this setting enabled itself.
     AgreedSetting::topic_default(
         "highwater.acks.durable",
@@ -115,6 +117,7 @@ impl AgreedSetting {
     /// Returns whether `value` is valid for this setting.
     pub(crate) fn is_valid_value(&self, value: &str) -> bool {
         self.definition().validate(value).is_ok()
+            || (self.name == MIN_INSYNC_REPLICAS && value == min_isr::UNSET)
     }
 
     /// Returns the value of this setting that results from a node's static configuration alone, ignoring
@@ -128,6 +131,9 @@ impl AgreedSetting {
     /// text is normalized, so equal values compare equal.
     pub(crate) fn effective_value(&self, layers: &ConfigLayers<'_>) -> String {
         const EMPTY: &ConfigMap = &ConfigMap::new();
+        if self.name == MIN_INSYNC_REPLICAS {
+            return min_isr::format(min_isr::configured(layers, EMPTY));
+        }
         let definition = self.definition();
         let resolved = match self.topic_setting {
             Some(_) => layers.topic(EMPTY, definition),
@@ -144,6 +150,7 @@ impl AgreedSetting {
     pub(crate) fn safer_value(&self, first: &str, second: &str) -> String {
         let number = |text| parse_long(text).unwrap_or_default();
         match self.safety_rule {
+            SafetyRule::LargerMinIsr => min_isr::safer(first, second),
             SafetyRule::LargerOrUnlimited if number(first) < 0 || number(second) < 0 => "-1".to_owned(),
             SafetyRule::Larger | SafetyRule::LargerOrUnlimited => {
                 number(first).max(number(second)).to_string()

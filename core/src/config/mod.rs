@@ -19,6 +19,7 @@ mod client_match;
 mod definition;
 mod healing;
 mod layers;
+pub(crate) mod min_isr;
 pub mod properties;
 mod schema;
 mod share;
@@ -41,6 +42,7 @@ pub use definition::{Importance, SettingDefinition, SettingType, SupportLevel, U
 pub use healing::HealingConfig;
 pub use layers::{ConfigLayers, ConfigMap, ConfigSource, ConfigSynonym, ResolvedValue};
 pub(crate) use layers::{client_metrics, client_metrics_synonyms};
+pub use min_isr::effective_min_isr;
 pub use schema::{BROKER, CLIENT_METRICS, ConfigSchema, GROUP, TOPIC, UnknownSetting};
 pub use share::{ShareGroupConfig, ShareLimits, ShareOffsetReset};
 pub use synonyms::{BrokerSynonym, UnitConversion, broker_synonyms, group_synonym, topic_synonyms};

@@ -44,7 +44,7 @@ pub struct TopicConfig {
     /// `flush.ms`: the time after which appended records are flushed; `None` means unlimited.
     pub flush_ms: Option<i64>,
     /// `highwater.acks.durable`: whether `acks=all` waits until the in-sync replicas have flushed the records
-    /// to disk.
+    /// to disk. As in Kafka, `flush.messages=1` implies this.
     pub acks_durable: bool,
     /// Whether the topic's transactional batches must be flushed although its other records need not be. No
     /// setting names this; it follows from the durability of `__transaction_state`.
@@ -69,8 +69,9 @@ pub struct TopicConfig {
     pub timestamp_type: TimestampType,
     /// `min.cleanable.dirty.ratio`: the uncompacted fraction of a log at which compaction starts.
     pub cleanable_dirty_ratio_min: f64,
-    /// `min.insync.replicas`: the minimum ISR size for a write with `acks=all` to succeed.
-    pub insync_replicas_min: i32,
+    /// `min.insync.replicas`: the minimum ISR size for a write with `acks=all` to succeed. `None` if nobody has
+    /// set it; see [`super::effective_min_isr`].
+    pub insync_replicas_min: Option<usize>,
     /// `preallocate`: whether segments preallocate their disk space.
     pub preallocate: bool,
     /// `retention.bytes`: the partition size above which the oldest segments are deleted; `None` means
@@ -133,7 +134,7 @@ impl TopicConfig {
             leader_throttled: ThrottledReplicas::parse(&reader.text("leader.replication.throttled.replicas")),
             flush_messages: reader.limit("flush.messages"),
             flush_ms: reader.limit("flush.ms"),
-            acks_durable: reader.boolean("highwater.acks.durable"),
+            acks_durable: reader.boolean("highwater.acks.durable") || reader.long("flush.messages") == 1,
             has_durable_transactions: false,
             is_dead_letter_queue: reader.boolean("errors.deadletterqueue.group.enable"),
             index_interval_bytes: reader.int("index.interval.bytes"),
@@ -148,7 +149,7 @@ impl TopicConfig {
                 _ => TimestampType::CreateTime,
             },
             cleanable_dirty_ratio_min: reader.text("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
-            insync_replicas_min: reader.int("min.insync.replicas"),
+            insync_replicas_min: super::min_isr::configured(layers, overrides),
             preallocate: reader.boolean("preallocate"),
             retention_bytes: reader.limit("retention.bytes"),
             retention_ms: reader.limit("retention.ms"),
@@ -319,7 +320,15 @@ mod tests {
         assert_eq!((config.retention_bytes, config.flush_ms, config.flush_messages), (None, None, None));
         assert_eq!((config.segment_bytes, config.message_bytes_max), (1 << 30, 1_048_588));
         assert_eq!((config.timestamp_before_ms_max, config.timestamp_after_ms_max), (i64::MAX, 3_600_000));
-        assert_eq!((config.recompression, config.acks_durable), (Recompression::Keep, false));
+        assert_eq!((config.recompression, config.acks_durable), (Recompression::Keep, true));
+    }
+
+    #[test]
+    fn a_flush_after_each_record_makes_a_topic_durable() {
+        let opt_out = ("highwater.acks.durable", "false");
+        assert!(!resolve(&[opt_out], &[("flush.messages", "2")]).acks_durable);
+        assert!(resolve(&[opt_out], &[("flush.messages", "1")]).acks_durable);
+        assert!(resolve(&[opt_out, ("log.flush.interval.messages", "1")], &[]).acks_durable);
     }
 
     #[test]

@@ -150,12 +150,6 @@ impl<H: 'static> Coordinators<H> {
         );
     }
 
-    /// Makes the records that the coordinators have planned so far durable. The caller must not have taken any
-    /// effect since the request that needs this.
-    pub fn make_planned_durable(&mut self) {
-        self.shards.iter_mut().for_each(|shard| shard.make_planned_durable());
-    }
-
     /// Rejects a request without passing it to the coordinator. `on_reply` receives the error reply that
     /// coordinator type `C` builds for `error`.
     pub fn reject<C: Coordinator>(
@@ -331,7 +325,6 @@ trait ErasedShard<H>: fmt::Debug + Send {
     fn as_any_mut(&mut self) -> &mut dyn Any;
     fn owns_record_type(&self, record_type: i16) -> bool;
     fn update_retention(&mut self, config: &CoordinatorConfig);
-    fn make_planned_durable(&mut self);
     fn observe_leadership(&mut self, now: Now, leader_epoch: Option<LeaderEpoch>);
     fn observe_marker(
         &mut self,
@@ -382,8 +375,6 @@ struct HostedShard<C: Coordinator, H> {
     /// The read of the log from which this coordinator is loading its state: the id that all coordinators of
     /// the partition share, and this coordinator's own id for the load.
     active_load: Option<(LogLoadId, LoadId)>,
-    /// The last planned append that must be durable, until the shard has issued it.
-    durable_through: Option<AppendId>,
 }
 
 impl<C: Coordinator, H> fmt::Debug for HostedShard<C, H> {
@@ -403,7 +394,6 @@ impl<C: Coordinator, H> HostedShard<C, H> {
             high_watermark: Offset::ZERO,
             requested_load: None,
             active_load: None,
-            durable_through: None,
         }
     }
 
@@ -442,10 +432,6 @@ impl<C: Coordinator, H: 'static> ErasedShard<H> for HostedShard<C, H> {
         self.shard.update_retention(config);
     }
 
-    fn make_planned_durable(&mut self) {
-        self.durable_through = Some(self.shard.last_append_id);
-    }
-
     fn observe_leadership(&mut self, now: Now, leader_epoch: Option<LeaderEpoch>) {
         self.handle_input(now, ShardInput::Leadership(leader_epoch));
     }
@@ -477,12 +463,7 @@ impl<C: Coordinator, H: 'static> ErasedShard<H> for HostedShard<C, H> {
                 ShardEffect::Append { id, epoch, records } => {
                     let count = i64::try_from(records.len()).expect("a batch's record count fits in 32 bits");
                     let append = CoordinatorAppend { shard_index, id, record_count: count };
-                    // The shard merges appends under their last id, so the durable one may have a higher id now.
-                    let mut builder = BatchBuilder::new(Codec::None);
-                    if self.durable_through.is_some() {
-                        builder = builder.durable();
-                    }
-                    self.durable_through.take_if(|through| *through <= id);
+                    let builder = BatchBuilder::new(Codec::None);
                     let batch =
                         build_batch(builder, &records, self.shard.transactional_producer(id), now.wall);
                     return Some(CoordinatorEffect::Append(append, epoch, batch));

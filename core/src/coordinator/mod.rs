@@ -50,7 +50,7 @@ pub use internal_topics::{CoordinatorConfig, create_coordinators};
 pub use log_entry::{CoordinatorLogEntry, ProducerIdAndEpoch};
 pub use plan::CoordinatorPlan;
 pub(crate) use plan::{ReplyTiming, TimerChange};
-pub use request::{CoordinatorRequest, WithDurability};
+pub use request::CoordinatorRequest;
 pub use shard::{AppendId, CoordinatorShard, LoadId, ShardConfig, ShardEffect, ShardInput, ShardPhase};
 
 /// A key-value record that a coordinator writes to its internal topic.

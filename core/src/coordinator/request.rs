@@ -14,11 +14,6 @@ pub trait CoordinatorRequest: Sized + 'static {
     /// The type of the reply to this request.
     type Reply;
 
-    /// Whether the request's records must be flushed before the reply, even in a non-durable topic.
-    fn is_durable(&self) -> bool {
-        false
-    }
-
     /// Converts this request into the coordinator's request enum.
     fn into_request(self) -> <Self::Coordinator as Coordinator>::Request;
 
@@ -37,32 +32,6 @@ pub trait CoordinatorRequest: Sized + 'static {
     /// Builds the reply that rejects this request with `error`, without involving a running coordinator.
     fn into_error_reply(self, error: ErrorCode) -> Self::Reply {
         Self::from_reply(Self::Coordinator::reject(self.into_request(), error))
-    }
-}
-
-/// A request whose durability depends on the topics that it concerns.
-#[derive(Debug)]
-pub struct WithDurability<Q> {
-    /// The request to the coordinator.
-    pub request: Q,
-    /// Whether the request's records must survive a power loss once it has succeeded.
-    pub is_durable: bool,
-}
-
-impl<Q: CoordinatorRequest> CoordinatorRequest for WithDurability<Q> {
-    type Coordinator = Q::Coordinator;
-    type Reply = Q::Reply;
-
-    fn is_durable(&self) -> bool {
-        self.is_durable
-    }
-
-    fn into_request(self) -> <Self::Coordinator as Coordinator>::Request {
-        self.request.into_request()
-    }
-
-    fn try_from_reply(reply: <Self::Coordinator as Coordinator>::Reply) -> Option<Self::Reply> {
-        Q::try_from_reply(reply)
     }
 }
 

@@ -251,7 +251,7 @@ pub struct CoordinatorShard<C: Coordinator> {
     coordinator: C,
     config: ShardConfig,
     high_watermark: Offset,
-    pub(super) last_append_id: AppendId,
+    last_append_id: AppendId,
     last_load_id: LoadId,
     /// Whether the most recent append in the current leader epoch failed.
     has_last_append_failed: bool,

@@ -6,9 +6,10 @@
 use super::loads::{BrokerRacks, ReplicaLoads, excluding};
 use super::nodes::NodeTable;
 use super::{ClusterSnapshot, Obstacle};
+use crate::config::effective_min_isr;
 use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::{BrokerId, TopicPartition};
-use crate::metadata::{HealingMark, MoveReason, PartitionState, Topic};
+use crate::metadata::{AUTO_REPLICATION_FACTOR_MAX, HealingMark, MoveReason, PartitionState, Topic};
 
 /// A move waits for a restarting target for the healing delay divided by this number, so that it need not copy
 /// everything again.
@@ -93,24 +94,25 @@ impl<'a> RepairPlanner<'a> {
         Some(Deficit { topic, partition, state, reason, running, usable_targets })
     }
 
-    /// Returns the configured replication factor of a coordinator's topic, as far as there are brokers for it.
-    /// Returns 0 for any other topic, whose factor its creator chose.
+    /// Returns the configured replication factor of a coordinator's topic, or three for a topic whose factor nobody
+    /// has chosen, as far as there are brokers for it. Returns 0 for any other topic.
     ///
     /// While brokers are lacking, also returns 0 if writes would need every replica. With a second replica and
     /// `min.insync.replicas=2`, for example, the failure of either node would stop them.
     fn intended_replicas(&self, topic: &Topic) -> usize {
-        let Some(InternalTopic::Coordinated(internal)) = InternalTopic::identify(&topic.name, topic.id)
-        else {
-            return 0;
+        let ClusterSnapshot { image, node, static_config, config, .. } = self.snapshot;
+        let configured = match InternalTopic::identify(&topic.name, topic.id) {
+            Some(InternalTopic::Coordinated(internal)) => {
+                usize::try_from(internal.settings(config).replication_factor).unwrap_or(0)
+            }
+            _ if image.healing().has_default_factor(topic.id) => AUTO_REPLICATION_FACTOR_MAX,
+            _ => return 0,
         };
-        let configured = internal.settings(&self.snapshot.config).replication_factor;
-        let configured = usize::try_from(configured).unwrap_or(0);
         if configured <= self.brokers.len() {
             return configured;
         }
-        let ClusterSnapshot { image, node, static_config, .. } = self.snapshot;
         let min_isr = image.topic_config(*node, static_config, topic.id).insync_replicas_min;
-        let has_spare_replica = usize::try_from(min_isr).is_ok_and(|min_isr| min_isr < self.brokers.len());
+        let has_spare_replica = effective_min_isr(min_isr, self.brokers.len()) < self.brokers.len();
         if has_spare_replica { self.brokers.len() } else { 0 }
     }
 

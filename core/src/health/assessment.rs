@@ -233,11 +233,11 @@ impl<'a> ClusterView<'a> {
                     .entry(*id)
                     .or_insert_with(|| self.image.effective_insync_replicas_min(*id, topic.id))
             });
-            let min_isr = min_isrs.max().and_then(|min_isr| usize::try_from(min_isr).ok()).unwrap_or(1);
+            let min_isr = min_isrs.map(|configured| state.effective_min_isr(configured)).max().unwrap_or(1);
             let partition = PartitionView {
                 state,
                 replicas: state.replicas.iter().map(|id| self.node(*id)).collect(),
-                min_isr: state.effective_min_isr(min_isr),
+                min_isr,
             };
             let present = partition.consequence_of(Failure::None);
             if let Some(consequence) = present {

@@ -14,7 +14,7 @@
 use super::image::MetadataImage;
 use super::records::{BrokerRegistration, ConfigResource, FeatureRange};
 use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
-use crate::config::{ConfigLayers, ConfigMap, TOPIC, parse_long};
+use crate::config::{ConfigLayers, ConfigMap, min_isr};
 use crate::health::{FindingKind, NodeFinding};
 use crate::ids::{BrokerId, TopicId};
 use crate::planted;
@@ -181,9 +181,11 @@ impl MetadataImage {
     pub(crate) fn with_agreed_values<'a>(&self, static_config: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(static_config);
         for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, static_config)) {
-            if let Some(agreed) = self.override_for(setting, &setting.static_value(static_config)) {
-                settings.to_mut().insert(setting.name.to_owned(), agreed);
-            }
+            match self.override_for(setting, &setting.static_value(static_config)) {
+                Some(agreed) if agreed == min_isr::UNSET => settings.to_mut().remove(setting.name),
+                Some(agreed) => settings.to_mut().insert(setting.name.to_owned(), agreed),
+                None => None,
+            };
         }
         planted!(AgreedSettingsApply, Cow::Borrowed(static_config), settings)
     }
@@ -218,7 +220,8 @@ impl MetadataImage {
             || self.brokers().filter_map(|(id, broker)| Some((id, broker.announced_value(setting)?)));
         let Some(agreed) = self.agreed.get(setting.name) else { return Vec::new() };
         let is_overridden = self.config(&ConfigResource::BrokerDefault).contains_key(setting.name);
-        if is_overridden || announced().all(|(_, value)| value == agreed) {
+        // The default never needs all replicas of a partition, so one broker cannot stop writes with it.
+        if is_overridden || agreed == min_isr::UNSET || announced().all(|(_, value)| value == agreed) {
             return Vec::new();
         }
         let finding = |(id, _): (BrokerId, &str)| {
@@ -260,30 +263,28 @@ impl MetadataImage {
             .iter()
             .filter(is_known)
             .map(|setting| (setting.name.to_owned(), setting.effective_value(&layers)))
+            .filter(|(_, value)| value != min_isr::UNSET)
             .collect()
     }
 
     /// Returns the `min.insync.replicas` that `leader` applies to a topic. The calling node's static
     /// configuration has no influence. A leader of an earlier release uses its own static value, which other
     /// nodes do not know, so this function assumes that it may be 1.
-    pub(crate) fn effective_insync_replicas_min(&self, leader: BrokerId, topic: TopicId) -> i32 {
+    pub(crate) fn effective_insync_replicas_min(&self, leader: BrokerId, topic: TopicId) -> Option<usize> {
         const UNKNOWN: &ConfigMap = &ConfigMap::new();
-        let follows_agreement = self.broker(leader).is_some_and(|broker| broker.has_announced_settings());
-        let static_config: &ConfigMap = if follows_agreement { &self.agreed } else { UNKNOWN };
-        insync_replicas_min(&self.layers(leader, static_config), self.config(&ConfigResource::Topic(topic)))
+        let settings = self.config(&ConfigResource::Topic(topic));
+        if self.broker(leader).is_some_and(|broker| broker.has_announced_settings()) {
+            min_isr::configured(&self.layers(leader, &self.agreed), settings)
+        } else {
+            min_isr::configured(&self.layers(leader, UNKNOWN), settings).or(Some(1))
+        }
     }
 
     /// Returns the `min.insync.replicas` of a topic with these `settings`, before the topic has any leader.
-    pub(super) fn agreed_insync_replicas_min(&self, settings: &ConfigMap) -> i32 {
+    pub(super) fn agreed_insync_replicas_min(&self, settings: &ConfigMap) -> Option<usize> {
         let dynamic_default = self.config(&ConfigResource::BrokerDefault);
         let layers =
             ConfigLayers { dynamic: &ConfigMap::new(), dynamic_default, static_config: &self.agreed };
-        insync_replicas_min(&layers, settings)
+        min_isr::configured(&layers, settings)
     }
-}
-
-fn insync_replicas_min(layers: &ConfigLayers<'_>, topic_settings: &ConfigMap) -> i32 {
-    let definition = TOPIC.definition(MIN_INSYNC_REPLICAS).expect("topics have this setting");
-    let value = layers.topic(topic_settings, definition).text;
-    value.and_then(|text| i32::try_from(parse_long(&text)?).ok()).unwrap_or(1)
 }

@@ -1,19 +1,16 @@
-//! Makes all transactions durable while any user topic is, from metadata level 8.
+//! Keeps the cluster's own records durable beside durable topics, if some topics or the brokers have opted out.
 //!
-//! A power loss can otherwise erase a coordinator's decision to commit after only some partitions have synced
-//! their markers. The other partitions of that transaction would then hang, and could only be aborted.
+//! While any user topic is durable by its own settings, so are the internal topics and the dead-letter topics, unless
+//! they opt out themselves. They hold the offsets, queue states, failed jobs and transactions of that topic. Offsets
+//! can then outlive the records of a non-durable topic, and are [lowered](crate::coordinator::group::ResumedLog).
 //!
-//! All transactions share the coordinator's topic, so they all become durable: non-durable topics flush their
-//! transactional batches, including the offsets in `__consumer_offsets`. Those offsets can outlive the records of a
-//! non-durable input topic, and are then [lowered](crate::coordinator::group::ResumedLog).
-//!
-//! The topics of offsets and queues must not inherit durability as a whole. A service that only uses non-durable
-//! topics would then keep its position in a power loss that removes its output.
+//! While the transaction coordinator's log is durable, non-durable topics flush their transactional batches. A power
+//! loss could otherwise remove a part of a committed transaction, or a marker that the coordinator never repeats.
 
 use super::following::MetadataChanges;
 use super::image::MetadataImage;
 use super::records::ConfigResource;
-use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_boolean};
+use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_boolean, parse_long};
 use crate::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use crate::ids::{BrokerId, TopicId};
 use crate::sorted::SortedSet;
@@ -21,11 +18,11 @@ use crate::sorted::SortedSet;
 const DURABLE_ACKS: &str = "highwater.acks.durable";
 
 impl MetadataImage {
-    /// Whether `topic` is durable because it stores the transactions of a durable topic. A setting on `topic` itself
-    /// takes precedence.
-    pub(super) fn has_inherited_durability(&self, topic: TopicId) -> bool {
-        self.topic_by_id(topic).is_some_and(|topic| &*topic.name == TRANSACTIONS_TOPIC)
-            && self.transaction_durability() == Some(true)
+    /// Whether `topic`, whose settings are `config`, is durable because it stores records on behalf of durable topics.
+    pub(super) fn has_inherited_durability(&self, topic: TopicId, config: &TopicConfig) -> bool {
+        (config.is_dead_letter_queue || self.topic_by_id(topic).is_some_and(|topic| topic.is_internal()))
+            && self.own_durability(topic).is_none()
+            && self.has_durable_user_topic()
     }
 
     /// Whether the non-durable `topic` must flush its transactional batches, because the coordinator's log is durable.
@@ -68,16 +65,15 @@ impl MetadataImage {
     }
 
     fn own_durability(&self, topic: TopicId) -> Option<bool> {
-        parse_boolean(self.config(&ConfigResource::Topic(topic)).get(DURABLE_ACKS)?)
+        let settings = self.config(&ConfigResource::Topic(topic));
+        if settings.get("flush.messages").is_some_and(|text| parse_long(text) == Some(1)) {
+            return Some(true);
+        }
+        parse_boolean(settings.get(DURABLE_ACKS)?)
     }
 
-    /// Whether `topic` is durable by its own setting, regardless of the brokers' default.
-    pub fn is_marked_durable(&self, topic: TopicId) -> bool {
-        self.durable_topics.get(&topic).is_some()
-    }
-
-    /// Whether any topic other than an internal one is durable by its own setting.
-    pub fn has_durable_user_topic(&self) -> bool {
+    /// Whether any topic other than an internal one is durable by its own settings.
+    fn has_durable_user_topic(&self) -> bool {
         self.durable_topics
             .iter()
             .any(|(id, ())| self.topic_by_id(*id).is_some_and(|topic| !topic.is_internal()))
@@ -89,7 +85,9 @@ impl MetadataChanges {
     /// durability that they inherit.
     pub fn add_inherited_durability(&mut self, previous: &MetadataImage, image: &MetadataImage) {
         // The upgrade of a cluster without durable topics also passes this test, and changes no replica's settings.
-        if previous.transaction_durability() != image.transaction_durability() {
+        let inherited =
+            |image: &MetadataImage| (image.transaction_durability(), image.has_durable_user_topic());
+        if inherited(previous) != inherited(image) {
             self.reconfigured_topics.extend(image.topics().map(|topic| topic.id));
         }
     }
@@ -120,6 +118,10 @@ mod tests {
         Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY }
     }
 
+    fn opt_out() -> ConfigMap {
+        ConfigMap::from_iter([(DURABLE_ACKS.to_owned(), "false".to_owned())])
+    }
+
     /// Applies `record`, and asserts which topics are then durable, and that the replicas learn of each change.
     #[track_caller]
     fn assert_durable_after(image: &mut MetadataImage, record: Record, expected: &[TopicId]) {
@@ -129,12 +131,12 @@ mod tests {
         changes.add_inherited_durability(&previous, image);
         for id in [OFFSETS, TRANSACTIONS, RIDES] {
             let is_durable =
-                |image: &MetadataImage| image.topic_config(BrokerId(1), &ConfigMap::new(), id).acks_durable;
+                |image: &MetadataImage| image.topic_config(BrokerId(1), &opt_out(), id).acks_durable;
             assert_eq!(is_durable(image), expected.contains(&id));
             assert!(is_durable(image) == is_durable(&previous) || changes.reconfigured_topics.contains(&id));
         }
         let has_durable_transactions = |image: &MetadataImage| {
-            image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_transactions
+            image.topic_config(BrokerId(1), &opt_out(), RIDES).has_durable_transactions
         };
         assert_eq!(has_durable_transactions(image), expected.contains(&TRANSACTIONS));
         let is_unchanged = has_durable_transactions(image) == has_durable_transactions(&previous);
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn from_level_8_transactions_but_not_offsets_are_durable_while_a_user_topic_is() {
+    fn internal_topics_are_durable_while_a_user_topic_is() {
         let topics = [
             (OFFSETS, OFFSETS_TOPIC),
             (TRANSACTIONS, TRANSACTIONS_TOPIC),
@@ -153,9 +155,17 @@ mod tests {
         let records = topics.map(|(id, name)| Record::Topic { id, name: name.to_owned() });
         let image = &mut MetadataImage::default().replayed(&records);
         assert_durable_after(image, set_durable(SCHEMAS_TOPIC_ID, "true"), &[]);
-        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[]);
-        assert_durable_after(image, upgrade(), &[TRANSACTIONS]);
-        assert_durable_after(&mut image.clone(), set_durable(TRANSACTIONS, "false"), &[]);
+        assert_durable_after(image, upgrade(), &[]);
+        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[OFFSETS, TRANSACTIONS]);
+        assert_durable_after(&mut image.clone(), set_durable(TRANSACTIONS, "false"), &[OFFSETS]);
+        let dead_letters = Record::Config {
+            resource: ConfigResource::Topic(RIDES),
+            name: "errors.deadletterqueue.group.enable".to_owned(),
+            value: Some("true".to_owned()),
+        };
+        assert!(
+            image.clone().replayed(&[dead_letters]).topic_config(BrokerId(1), &opt_out(), RIDES).acks_durable
+        );
         assert_durable_after(image, Record::RemoveTopic { id: PAYMENTS }, &[]);
         assert_durable_after(image, set_durable(TRANSACTIONS, "true"), &[TRANSACTIONS]);
     }
@@ -165,8 +175,7 @@ mod tests {
         let records =
             [Record::Topic { id: RIDES, name: "rides".to_owned() }, set_durable(RIDES, "false"), upgrade()];
         let image = MetadataImage::default().replayed(&records);
-        let durable_default = ConfigMap::from_iter([(DURABLE_ACKS.to_owned(), "true".to_owned())]);
-        assert!(image.topic_config(BrokerId(1), &durable_default, RIDES).has_durable_transactions);
-        assert!(!image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_transactions);
+        assert!(image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_transactions);
+        assert!(!image.topic_config(BrokerId(1), &opt_out(), RIDES).has_durable_transactions);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::cow_map::CowMap;
 use super::records::{PartitionState, Record};
-use crate::ids::TopicPartition;
+use crate::ids::{TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -13,7 +13,7 @@ use std::fmt;
 pub enum MoveReason {
     /// A replica is on a node that has been down for the healing delay.
     NodeDown,
-    /// An internal topic has fewer replicas than its setting asks for.
+    /// An internal topic has fewer replicas than its setting asks for, or a topic has fewer than the default.
     TooFewReplicas,
     /// Two replicas share a rack while another rack has none.
     SharedRack,
@@ -62,6 +62,9 @@ pub enum HealingRecord {
     /// Records that an operator has lowered the replication factor of an internal topic's partition, which the
     /// controller must not undo, or has raised it again.
     ReducedFactor { partition: TopicPartition, is_reduced: bool },
+    /// Records that a topic was created without a chosen replication factor, which therefore grows with the cluster,
+    /// or that an operator has chosen one since. Requires metadata level 9.
+    DefaultFactor { topic: TopicId, is_default: bool },
 }
 
 /// The healing metadata of a [`MetadataImage`](super::MetadataImage).
@@ -70,6 +73,7 @@ pub struct HealingImage {
     is_advising_by_default: bool,
     marks: CowMap<TopicPartition, HealingMark>,
     reduced_factors: CowMap<TopicPartition, ()>,
+    default_factors: CowMap<TopicId, ()>,
 }
 
 impl HealingImage {
@@ -93,6 +97,11 @@ impl HealingImage {
         self.reduced_factors.contains_key(&partition)
     }
 
+    /// Whether nobody has chosen the replication factor of `topic`, so that it grows with the cluster.
+    pub fn has_default_factor(&self, topic: TopicId) -> bool {
+        self.default_factors.contains_key(&topic)
+    }
+
     /// Iterates over the marked partitions.
     pub fn marks(&self) -> impl Iterator<Item = (TopicPartition, HealingMark)> {
         self.marks.iter().map(|(partition, mark)| (*partition, *mark))
@@ -113,6 +122,12 @@ impl HealingImage {
             HealingRecord::ReducedFactor { partition, is_reduced: false } => {
                 self.reduced_factors.remove(&partition);
             }
+            HealingRecord::DefaultFactor { topic, is_default: true } => {
+                self.default_factors.insert(topic, ());
+            }
+            HealingRecord::DefaultFactor { topic, is_default: false } => {
+                self.default_factors.remove(&topic);
+            }
         }
     }
 
@@ -123,8 +138,9 @@ impl HealingImage {
         }
     }
 
-    /// Forgets a deleted partition.
+    /// Forgets a partition of a deleted topic.
     pub(super) fn remove(&mut self, partition: TopicPartition) {
+        self.default_factors.remove(&partition.topic_id);
         self.reduced_factors.remove(&partition);
         self.marks.remove(&partition);
     }
@@ -147,6 +163,12 @@ impl HealingImage {
             let is_reduced = self.has_reduced_factor(partition);
             if is_reduced != before.has_reduced_factor(partition) {
                 records.push(HealingRecord::ReducedFactor { partition, is_reduced });
+            }
+        }
+        for (&topic, ()) in before.default_factors.iter().chain(self.default_factors.iter()) {
+            let is_default = self.has_default_factor(topic);
+            if is_default != before.has_default_factor(topic) {
+                records.push(HealingRecord::DefaultFactor { topic, is_default });
             }
         }
         records.into_iter().map(Record::Healing).collect()

@@ -56,7 +56,7 @@ pub struct MetadataImage {
     /// detect names that collide in metrics.
     collisions: CowMap<String, Arc<str>>,
     pub(super) configs: CowMap<ConfigResource, Arc<ConfigMap>>,
-    /// An index of `configs`: the topics that set `highwater.acks.durable=true` themselves.
+    /// An index of `configs`: the topics that are durable by their own settings.
     pub(super) durable_topics: CowMap<TopicId, ()>,
     quotas: CowMap<QuotaEntity, Arc<SortedMap<String, f64>>>,
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
@@ -346,7 +346,7 @@ impl MetadataImage {
         let static_config = self.with_agreed_values(static_config);
         let layers = self.layers(broker, &static_config);
         let mut config = TopicConfig::resolve(&layers, settings);
-        config.acks_durable = config.acks_durable || self.has_inherited_durability(topic);
+        config.acks_durable = config.acks_durable || self.has_inherited_durability(topic, &config);
         config.has_durable_transactions =
             !config.acks_durable && self.has_durable_transactions(topic, &layers);
         config

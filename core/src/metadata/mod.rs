@@ -70,6 +70,7 @@ pub use mirrors::{
     CopiedRule, Mirror, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic, MirrorTruncation,
     MirrorsImage, MissedOffsets, OffsetConflict, OffsetConflicts, SettingRule, ValueOwner, is_lower_limit,
 };
+pub(crate) use placement::AUTO_REPLICATION_FACTOR_MAX;
 pub use placement::cap_replication_factor;
 pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,

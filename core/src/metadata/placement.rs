@@ -18,7 +18,7 @@ pub(super) const DEFAULT_REPLICATION_FACTOR_SETTING: &str = "default.replication
 
 /// The upper bound of [`auto_replication_factor`]. A higher replication factor must be requested or configured
 /// explicitly.
-const AUTO_REPLICATION_FACTOR_MAX: usize = 3;
+pub(crate) const AUTO_REPLICATION_FACTOR_MAX: usize = 3;
 
 /// Returns the brokers that may receive new replicas: all registered brokers except those that are leaving.
 pub(crate) fn placement_brokers(image: &MetadataImage) -> Vec<BrokerId> {
@@ -71,22 +71,22 @@ pub(super) struct ReplicaPlacer {
     leaving_count: usize,
     /// The index in `leaders` of the leader of partition 0.
     start: usize,
-    /// The topic's `min.insync.replicas`.
-    min_isr: usize,
+    /// The topic's `min.insync.replicas`, if it is set.
+    min_isr: Option<usize>,
 }
 
 impl ReplicaPlacer {
     /// Creates the placer of the topic `id`, whose own settings are `settings`. Partitions that are added later
     /// continue the round-robin of the earlier ones.
     pub(super) fn for_topic(image: &MetadataImage, id: TopicId, settings: &ConfigMap) -> Self {
-        let min_isr = usize::try_from(image.agreed_insync_replicas_min(settings)).unwrap_or(1);
+        let min_isr = image.agreed_insync_replicas_min(settings);
         let [a, b, c, d, e, f, g, h, ..] = id.0;
         Self::new(image, u64::from_be_bytes([a, b, c, d, e, f, g, h]), min_isr)
     }
 
     /// Creates a placer for the brokers in `image`. `seed` selects the leader of partition 0, so that the first
     /// partitions of many topics do not all land on the same broker.
-    fn new(image: &MetadataImage, seed: u64, min_isr: usize) -> Self {
+    fn new(image: &MetadataImage, seed: u64, min_isr: Option<usize>) -> Self {
         let drained = drained_brokers(image);
         let brokers = placement_brokers(image);
         let leaving_count = image.brokers().count() - brokers.len();
@@ -130,7 +130,7 @@ impl ReplicaPlacer {
             };
             return Err(format!("it needs {factor} brokers, and the cluster has {}{leaving}.", order.len()));
         }
-        spread_across_racks(&mut order, factor, self.min_isr);
+        spread_across_racks(&mut order, factor, crate::config::effective_min_isr(self.min_isr, factor));
         Ok(order[..factor].iter().map(|target| target.id).collect())
     }
 
@@ -206,7 +206,7 @@ mod tests {
                 },
             })
             .collect();
-        ReplicaPlacer::new(&MetadataImage::default().replayed(&records), seed, 1)
+        ReplicaPlacer::new(&MetadataImage::default().replayed(&records), seed, Some(1))
     }
 
     #[test]

@@ -343,8 +343,8 @@ impl PartitionState {
     }
 
     /// Returns the ISR size that writes need under the `configured` value of `min.insync.replicas`.
-    pub fn effective_min_isr(&self, configured: usize) -> usize {
-        configured.min(self.replication_factor())
+    pub fn effective_min_isr(&self, configured: Option<usize>) -> usize {
+        crate::config::effective_min_isr(configured, self.replication_factor())
     }
 
     /// Returns the number of replicas without those that a reassignment is adding. Counting those could raise the

@@ -1,11 +1,9 @@
 //! Decides how much of its log a replica may confirm, given what it has flushed.
 //!
 //! A durable topic confirms only flushed records. Any other topic confirms records at once, except for its
-//! *durable batches*:
-//!
-//! - The offset commits, queue states and dead letters of durable topics, which their writers mark as durable.
-//! - The batches and markers of transactions, while the transaction coordinator's log is durable. That coordinator
-//!   would otherwise commit a transaction whose records a power loss has removed, and never repeat a lost marker.
+//! *durable batches*: the batches and markers of transactions, while the transaction coordinator's log is durable. That
+//! coordinator would otherwise commit a transaction whose records a power loss has removed, and never repeat a lost
+//! marker.
 
 use super::{Replica, ReplicaLogOffsets, ReplicaSettings};
 use crate::batch::BatchHeader;
@@ -28,19 +26,17 @@ impl UnflushedBatches {
     }
 }
 
-/// The end offsets of the last batches that can be durable. A recovery collects both kinds, because it does not know
-/// the topic's settings. After a truncation, the offsets are only upper bounds.
+/// The end offset of the last batch that can be durable. A recovery always collects it, because it does not know the
+/// topic's settings. After a truncation, the offset is only an upper bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurableBatchEnds {
-    marked: Offset,
+    /// Unused, but part of the stored checkpoints.
+    reserved: Offset,
     transactional: Offset,
 }
 
 impl DurableBatchEnds {
     pub(super) fn observe(&mut self, header: &BatchHeader) {
-        if header.attributes.is_durable() {
-            self.marked = header.next_offset();
-        }
         if header.attributes.is_transactional() {
             self.transactional = header.next_offset();
         }
@@ -48,9 +44,9 @@ impl DurableBatchEnds {
 
     /// Returns the offsets from `flushed` to the end of the last durable batch, if that batch is not flushed.
     pub(super) fn unflushed(self, flushed: Offset, settings: &ReplicaSettings) -> Option<UnflushedBatches> {
-        let end =
-            if settings.has_durable_transactions { self.marked.max(self.transactional) } else { self.marked };
-        (flushed < end).then_some(UnflushedBatches { first: flushed, end })
+        let end = self.transactional;
+        (settings.has_durable_transactions && flushed < end)
+            .then_some(UnflushedBatches { first: flushed, end })
     }
 }
 

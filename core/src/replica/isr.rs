@@ -17,6 +17,7 @@
 //! `min.insync.replicas` may be outdated or come from a different configuration file.
 
 use super::exchange::{IsrMember, IsrRejection, LeaderAssignment};
+use super::slow_follower::ConfirmationDelays;
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use crate::planted;
@@ -64,6 +65,7 @@ pub(super) struct FollowerProgress {
     /// How often the controller has rejected as ineligible a proposal to add this follower to the ISR, since
     /// the follower restarted or was last in the ISR. Determines the backoff before the next proposal.
     rejections: u32,
+    delays: ConfirmationDelays,
 }
 
 /// The broker epoch and log offsets that a follower reported in a validated fetch.
@@ -211,8 +213,10 @@ impl IsrTracker {
         now: Instant,
         broker: BrokerId,
         offsets: FollowerOffsets,
-        leader_end: Offset,
+        leader: &LeaderLogOffsets,
+        lag_max: Duration,
     ) {
+        let leader_end = leader.end;
         let FollowerOffsets { broker_epoch, end, log_start } = offsets;
         let previous = self.followers.get(&broker).copied();
         if !guard!(FollowerBrokerEpoch, previous.is_none_or(|previous| broker_epoch >= previous.broker_epoch))
@@ -228,6 +232,11 @@ impl IsrTracker {
         {
             caught_up_at = caught_up_at.max(previous.fetched_at);
         }
+        let mut delays = previous.map(|previous| previous.delays).unwrap_or_default();
+        let has_advanced = previous.is_none_or(|previous| previous.end < end);
+        if has_advanced {
+            delays.confirm(now, end, lag_max);
+        }
         let rejected = previous.filter(|previous| previous.rejections > 0);
         let progress = FollowerProgress {
             broker_epoch,
@@ -238,8 +247,39 @@ impl IsrTracker {
             leader_end_at_fetch: leader_end,
             candidate_from: rejected.map_or(now, |previous| previous.candidate_from),
             rejections: rejected.map_or(0, |previous| previous.rejections),
+            delays,
         };
         self.followers.insert(broker, progress);
+        if has_advanced {
+            self.await_confirmations(now, end, leader.healthy_members_min);
+        }
+    }
+
+    /// Starts to time the followers that have not confirmed `offset`, if enough members have to commit it without them.
+    /// A follower that is still catching up outside the ISR is not timed.
+    fn await_confirmations(&mut self, now: Instant, offset: Offset, healthy_members_min: usize) {
+        let confirming_followers = self.members.iter().filter_map(|member| self.followers.get(member));
+        if 1 + confirming_followers.filter(|progress| progress.end >= offset).count() < healthy_members_min {
+            return;
+        }
+        for (broker, progress) in &mut self.followers {
+            if progress.end < offset && (self.members.contains(broker) || now < progress.delays.slow_until) {
+                progress.delays.await_offset(now, offset);
+            }
+        }
+    }
+
+    fn is_slow(&self, broker: BrokerId, now: Instant) -> bool {
+        self.followers.get(&broker).is_some_and(|progress| now < progress.delays.slow_until)
+    }
+
+    /// Returns the time from which the leader may propose to add a follower. A slow follower waits unless the ISR
+    /// needs it.
+    fn join_time(&self, progress: &FollowerProgress, leader: &LeaderLogOffsets) -> Instant {
+        if self.members.len() < leader.healthy_members_min {
+            return progress.candidate_from;
+        }
+        progress.candidate_from.max(progress.delays.slow_until)
     }
 
     /// Records that the leader's log has grown beyond `previous_end`. Followers that were caught up start to
@@ -258,7 +298,8 @@ impl IsrTracker {
     /// then it may lack records that an earlier leader committed (PR-04). The high watermark need not be known
     /// yet, because below `min.insync.replicas` it would never become known. The follower must also have
     /// applied all acknowledged deletions, so that it cannot restore deleted records. A follower leaves once it
-    /// has lagged for `replica.lag.time.max.ms`.
+    /// has lagged for `replica.lag.time.max.ms`, or if it is [slow](super::slow_follower) and enough healthy members
+    /// remain.
     pub(super) fn propose(
         &mut self,
         now: Instant,
@@ -280,6 +321,10 @@ impl IsrTracker {
         let joins: Vec<_> = self.joining_followers(now, leader).collect();
         let is_retained = |member: &BrokerId| !self.is_lagging(*member, now, leader.end, lag_max);
         let mut next: Vec<_> = self.members.iter().copied().filter(is_retained).collect();
+        let is_healthy = |member: &BrokerId| !self.is_slow(*member, now) && !self.inactive.contains(member);
+        if next.iter().filter(|member| is_healthy(member)).count() >= leader.healthy_members_min {
+            next.retain(|member| !self.is_slow(*member, now));
+        }
         if joins.is_empty() && next.len() == self.members.len() && !self.has_uncommitted_members() {
             return None;
         }
@@ -310,7 +355,7 @@ impl IsrTracker {
         now: Instant,
         leader: &'a LeaderLogOffsets,
     ) -> impl Iterator<Item = BrokerId> + 'a {
-        let is_due = move |(_, progress): &(_, &FollowerProgress)| progress.candidate_from <= now;
+        let is_due = move |(_, progress): &(_, &FollowerProgress)| self.join_time(progress, leader) <= now;
         self.candidates(leader).filter(is_due).map(|(broker, _)| broker)
     }
 
@@ -368,7 +413,7 @@ impl IsrTracker {
             return None;
         }
         let lags = self.members.iter().filter_map(|member| self.lag_deadline(*member, leader.end, lag_max));
-        let joins = self.candidates(leader).map(|(_, progress)| progress.candidate_from);
+        let joins = self.candidates(leader).map(|(_, progress)| self.join_time(progress, leader));
         match (lags.chain(joins).min(), self.resume_at) {
             (Some(next), Some(resume)) => Some(next.max(resume)),
             (next, resume) => next.or(resume),
@@ -474,6 +519,8 @@ pub(super) struct LeaderLogOffsets {
     pub(super) epoch_start: Offset,
     /// The offset below which records are permanently deleted and must never become visible again.
     pub(super) deleted_before: Offset,
+    /// The ISR size below which the leader keeps a slow follower: `min.insync.replicas`, but at least two.
+    pub(super) healthy_members_min: usize,
 }
 
 /// Whether the leader epoch in a follower's fetch equals the leader's current epoch.
@@ -502,16 +549,102 @@ mod tests {
             high_watermark: Offset(5),
             epoch_start: Offset(0),
             deleted_before: Offset(0),
+            healthy_members_min: 2,
         };
         let offsets = FollowerOffsets { broker_epoch: BrokerEpoch(7), end: Offset(5), log_start: Offset(0) };
         let lag_max = Duration::from_secs(10);
         isr.inactive = vec![BrokerId(2)];
-        isr.record_fetch(now, BrokerId(2), offsets, Offset(5));
+        isr.record_fetch(now, BrokerId(2), offsets, &ends, lag_max);
         assert_eq!(isr.propose(now, &ends, lag_max), None);
         assert_eq!(isr.next_timeout(&ends, lag_max), None, "no timeout is scheduled");
         isr.inactive = Vec::new();
         let proposed = isr.propose(now, &ends, lag_max).expect("the follower has caught up");
         let brokers: Vec<_> = proposed.isr.iter().map(|member| member.broker).collect();
         assert_eq!(brokers, [BrokerId(1), BrokerId(2)]);
+    }
+
+    /// A leader with the followers 2 and 3, whose controller accepts every proposal at once.
+    struct Trio {
+        isr: IsrTracker,
+        now: Instant,
+        log: LeaderLogOffsets,
+    }
+
+    const LAG_MAX: Duration = Duration::from_secs(30);
+
+    impl Trio {
+        fn new(healthy_members_min: usize) -> Self {
+            let replicas = Vec::from([1, 2, 3].map(BrokerId));
+            let leadership = LeaderAssignment {
+                leader_epoch: LeaderEpoch(1),
+                partition_epoch: PartitionEpoch(1),
+                replication_factor: 3,
+                isr: replicas.clone(),
+                replicas,
+                elr: Vec::new(),
+            };
+            let zero = Offset::ZERO;
+            let log = LeaderLogOffsets {
+                end: zero,
+                high_watermark: zero,
+                epoch_start: zero,
+                deleted_before: zero,
+                healthy_members_min,
+            };
+            let mut trio = Self {
+                isr: IsrTracker::new(BrokerId(1), leadership, Instant::ZERO),
+                now: Instant::ZERO,
+                log,
+            };
+            trio.fetch(2, 0);
+            trio.fetch(3, 0);
+            trio
+        }
+
+        fn fetch(&mut self, follower: i32, after_ms: u64) {
+            self.now = self.now + Duration::from_millis(after_ms);
+            let offsets =
+                FollowerOffsets { broker_epoch: BrokerEpoch(7), end: self.log.end, log_start: Offset::ZERO };
+            self.isr.record_fetch(self.now, BrokerId(follower), offsets, &self.log, LAG_MAX);
+            if let Some(proposal) = self.isr.propose(self.now, &self.log, LAG_MAX) {
+                self.isr.set_members(self.now, proposal.isr.iter().map(|member| member.broker).collect());
+            }
+        }
+
+        /// Writes `count` records one by one. Follower 2 confirms each after `first_ms`, and 3 another `second_ms` later.
+        fn write(&mut self, count: usize, first_ms: u64, second_ms: u64) -> Vec<i32> {
+            for _ in 0..count {
+                self.log.end = self.log.end.plus(1);
+                self.fetch(2, first_ms);
+                self.fetch(3, second_ms);
+            }
+            self.isr.members.iter().map(|member| member.0).collect()
+        }
+    }
+
+    #[test]
+    fn a_follower_that_delays_every_write_leaves_until_it_is_fast_again() {
+        let mut trio = Trio::new(2);
+        assert_eq!(trio.write(2, 1, 4000), [1, 2, 3]);
+        assert_eq!(trio.write(1, 1, 4000), [1, 2]);
+        for _ in 0..20 {
+            assert_eq!(trio.write(1, 1, 4000), [1, 2]);
+        }
+        assert_eq!(trio.write(31, 1000, 1), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_slow_follower_stays_if_writes_need_it_or_the_others_are_as_slow() {
+        assert_eq!(Trio::new(3).write(10, 1, 4000), [1, 2, 3]);
+        assert_eq!(Trio::new(2).write(10, 4000, 1), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_slow_follower_returns_when_the_healthy_one_leaves() {
+        let mut trio = Trio::new(2);
+        assert_eq!(trio.write(3, 1, 4000), [1, 2]);
+        trio.isr.inactive = vec![BrokerId(2)];
+        trio.isr.set_members(trio.now, vec![BrokerId(1)]);
+        assert_eq!(trio.write(1, 1, 4000), [1, 3]);
     }
 }

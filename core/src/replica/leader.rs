@@ -140,7 +140,7 @@ impl LeaderState {
 
     /// Returns the ISR size that writes need: `min.insync.replicas`, or the replication factor if that is lower.
     pub fn effective_min_isr(&self, settings: &ReplicaSettings) -> usize {
-        settings.min_isr.min(self.isr.replication_factor)
+        crate::config::effective_min_isr(settings.min_isr, self.isr.replication_factor)
     }
 
     /// Whether the ISR has at least [`Self::effective_min_isr`] members.
@@ -169,9 +169,11 @@ impl LeaderState {
         now: Instant,
         broker: BrokerId,
         offsets: FollowerOffsets,
-        end: Offset,
+        (end, high_watermark): (Offset, Offset),
+        settings: &ReplicaSettings,
     ) {
-        self.isr.record_fetch(now, broker, offsets, end);
+        let leader = self.log_offsets(end, high_watermark, settings);
+        self.isr.record_fetch(now, broker, offsets, &leader, settings.lag_max);
     }
 
     pub(super) fn handle_isr_reply(
@@ -198,7 +200,7 @@ impl LeaderState {
         settings: &ReplicaSettings,
         out: &mut Outbox<ReplicaEffect>,
     ) {
-        let offsets = self.log_offsets(end, high_watermark);
+        let offsets = self.log_offsets(end, high_watermark, settings);
         if let Some(OutgoingProposal { partition_epoch, isr }) =
             self.isr.propose(now, &offsets, settings.lag_max)
         {
@@ -206,9 +208,15 @@ impl LeaderState {
         }
     }
 
-    const fn log_offsets(&self, end: Offset, high_watermark: Offset) -> LeaderLogOffsets {
+    fn log_offsets(
+        &self,
+        end: Offset,
+        high_watermark: Offset,
+        settings: &ReplicaSettings,
+    ) -> LeaderLogOffsets {
         let Self { epoch_start, deleted_before, .. } = *self;
-        LeaderLogOffsets { end, high_watermark, epoch_start, deleted_before }
+        let healthy_members_min = self.effective_min_isr(settings).max(2);
+        LeaderLogOffsets { end, high_watermark, epoch_start, deleted_before, healthy_members_min }
     }
 
     /// Returns the time at which [`Self::propose_isr`] is next due, assuming that no fetch or reply arrives
@@ -219,7 +227,7 @@ impl LeaderState {
         high_watermark: Offset,
         settings: &ReplicaSettings,
     ) -> Option<Instant> {
-        let offsets = self.log_offsets(end, high_watermark);
+        let offsets = self.log_offsets(end, high_watermark, settings);
         self.isr.next_timeout(&offsets, settings.lag_max)
     }
 

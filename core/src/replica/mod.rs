@@ -36,9 +36,11 @@ mod mirror;
 pub mod producers;
 mod queries;
 mod recovery;
+mod refusals;
 mod session;
 mod session_scan;
 mod settings;
+mod slow_follower;
 mod summary;
 mod tier;
 mod tombstones;
@@ -190,6 +192,7 @@ pub struct Replica {
     unclean_epoch: Option<LeaderEpoch>,
     /// See [`ReplicaInput::BlockWrites`].
     writes_blocked_until: Instant,
+    refused: refusals::RefusedBatches,
     tier: ReplicaTierState,
     role: ReplicaRole,
 }
@@ -235,6 +238,7 @@ impl Replica {
             recovered_tail_timestamp: recovered.tail_timestamp,
             unclean_epoch: None,
             writes_blocked_until: Instant::ZERO,
+            refused: refusals::RefusedBatches::default(),
             tier: ReplicaTierState::default(),
             role: ReplicaRole::Offline(OfflineReason::Starting),
         };
@@ -518,7 +522,13 @@ impl Replica {
         let FollowerFetch { broker, broker_epoch, position } = *fetch;
         let fetched =
             isr::FollowerOffsets { broker_epoch, end: position.safe_end, log_start: position.log_start };
-        leader.record_follower_fetch(now.mono, broker, fetched, self.log.end);
+        leader.record_follower_fetch(
+            now.mono,
+            broker,
+            fetched,
+            (self.log.end, self.high_watermark),
+            &self.settings,
+        );
         self.advance_high_watermark(out);
         self.propose_isr(now, out);
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSettings {
     /// `min.insync.replicas`: the minimum ISR size for committing records and accepting `acks=all` writes.
-    pub min_isr: usize,
+    /// `None` selects the [default](crate::config::effective_min_isr).
+    pub min_isr: Option<usize>,
     /// `highwater.acks.durable`: the high watermark counts only flushed records, so a power loss cannot remove
     /// records that were acknowledged with `acks=all` or read by a consumer.
     pub acks_durable: bool,
@@ -49,7 +50,7 @@ impl Default for ReplicaSettings {
     /// Returns Kafka's default settings.
     fn default() -> Self {
         Self {
-            min_isr: 1,
+            min_isr: Some(1),
             acks_durable: false,
             has_durable_transactions: false,
             flush_messages: i64::MAX,

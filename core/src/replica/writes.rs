@@ -4,11 +4,11 @@
 //! and enqueues the reply until the request is complete. Followers and mirrors also call
 //! [`Replica::update_producer_state`] for batches that they append.
 
-use super::producers::BatchCheckResult;
+use super::producers::{BatchCheckResult, SequenceError};
 use super::{
     Acks, HighWatermarkStatus, ProduceError, ProduceResult, Replica, ReplicaEffect, ReplicaReply, ReplicaRole,
 };
-use crate::batch::{BatchContent, StampedBatch, TimestampType, ValidBatch, stamp};
+use crate::batch::{BatchContent, BatchHeader, StampedBatch, TimestampType, ValidBatch, stamp};
 use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{LeaderEpoch, Offset, Token};
@@ -70,8 +70,11 @@ impl Replica {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
         self.check_accepts_writes(batch)?;
-        self.check_not_blocked(now, batch)?;
-        if request.acks == Acks::All && !guard!(AppendMinIsr, leader.has_min_isr(&self.settings)) {
+        let lacks_replicas =
+            request.acks == Acks::All && !guard!(AppendMinIsr, leader.has_min_isr(&self.settings));
+        self.check_not_blocked(now, batch).inspect_err(|_| self.record_refusal(batch.header()))?;
+        if lacks_replicas {
+            self.record_refusal(batch.header());
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
         let check_result = match BatchContent::from_batch(batch.header(), batch.bytes()) {
@@ -80,6 +83,13 @@ impl Replica {
             }
             BatchContent::Records | BatchContent::OtherControl => self.producers.check(batch.header()),
         };
+        let may_overtake = matches!(check_result, Err(SequenceError::OutOfOrder { .. }))
+            || self.producers.get(batch.header().producer_id).is_none();
+        if may_overtake && self.refused.should_repeat(batch.header()) {
+            let message =
+                "an earlier batch of this producer was refused, and must be sent again first".to_owned();
+            return Err(ProduceError { code: ErrorCode::NotEnoughReplicas, message });
+        }
         let is_transactional = batch.header().attributes.is_transactional();
         if let BatchCheckResult::Duplicate(original) = check_result? {
             let result = ProduceResult {
@@ -91,6 +101,7 @@ impl Replica {
             };
             return Ok(AdmittedBatch { end: original.last_offset.plus(1), result, stamped: None });
         }
+        self.refused.forget(batch.header());
         let log_append_time =
             (self.settings.timestamp_type == TimestampType::LogAppendTime).then_some(now.wall);
         let base_offset = self.log.next;
@@ -106,6 +117,11 @@ impl Replica {
             is_transactional,
         };
         Ok(AdmittedBatch { end: self.log.next, result, stamped: Some(stamped) })
+    }
+
+    /// Notes that `batch` was refused with `NotEnoughReplicas`, so that its successors are [too](super::refusals).
+    pub(crate) fn record_refusal(&mut self, batch: &BatchHeader) {
+        self.refused.record(batch);
     }
 
     pub(super) fn block_writes(&mut self, until: Instant) {

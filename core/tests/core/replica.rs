@@ -66,7 +66,7 @@ impl<'a> ScriptCommand<'a> {
 
     fn settings(&self) -> ReplicaSettings {
         ReplicaSettings {
-            min_isr: self.number_or("min_isr", 1) as usize,
+            min_isr: Some(self.number_or("min_isr", 1) as usize),
             acks_durable: self.has_arg("durable"),
             has_durable_transactions: self.has_arg("durable_transactions"),
             flush_messages: self.number_or("flush_messages", i64::MAX),
@@ -101,9 +101,6 @@ impl<'a> ScriptCommand<'a> {
             return TransactionMarker::Abort.batch(producer, number, Timestamp(now_ms as i64));
         }
         let mut builder = BatchBuilder::new(Codec::None);
-        if self.has_arg("durable") {
-            builder = builder.durable();
-        }
         if let Some(pid) = self.number("pid") {
             let epoch = ProducerEpoch(self.number_or("pepoch", 0) as i16);
             builder = builder.idempotent(ProducerId(pid), epoch, Sequence(self.number_or("seq", 0) as i32));
@@ -122,9 +119,6 @@ impl ScriptRunner {
             let n = end - command.number_or("start", 0);
             let mut header = *{
                 let mut builder = BatchBuilder::new(Codec::None);
-                if command.has_arg("ends_with_durable_batch") {
-                    builder = builder.durable();
-                }
                 if command.has_arg("ends_with_transaction") {
                     builder =
                         builder.idempotent(ProducerId(7), ProducerEpoch(0), Sequence(0)).transactional();

@@ -46,7 +46,7 @@ use crate::storage::metered::DiskMeter;
 use crate::tiering::{BackupRequests, Bucket, StoreTasks};
 use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, ConfigMap};
-use highwater_core::ids::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::{
     CommittedMetadata, DescribeContext, MetadataChanges, MetadataImage, PlanContext, Record, RetentionFloor,
     SessionLimits,
@@ -197,15 +197,6 @@ impl Node {
     /// Returns the table of this node's partition replicas.
     pub fn partition_table(&self) -> &PartitionTable {
         self.view.partition_table()
-    }
-
-    /// Whether `topic` has durable acknowledgements.
-    pub(crate) fn is_durable_topic(&self, topic: TopicId) -> bool {
-        // A local replica already has the resolved settings, which saves that work for most offset commits.
-        match self.partition_table().get(TopicPartition { topic_id: topic, partition: PartitionIndex(0) }) {
-            Some(partition) => partition.config().acks_durable,
-            None => self.view.topic_config(&self.image(), topic).acks_durable,
-        }
     }
 
     pub(crate) fn replicas(&self) -> &LocalReplicas {

@@ -195,6 +195,28 @@ pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
     })
 }
 
+/// Whether `path` is on tmpfs, or would be created there. A sync succeeds on tmpfs, but makes nothing durable.
+#[cfg(target_os = "linux")]
+pub fn is_in_memory(path: &Path) -> bool {
+    let file_system_type = |path: &Path| {
+        let path = CString::new(path.as_os_str().as_bytes()).ok()?;
+        let mut stat = std::mem::MaybeUninit::<libc::statfs>::uninit();
+        // SAFETY: `path` is NUL-terminated and `stat` is valid for writes.
+        check(|| unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) }).ok()?;
+        // SAFETY: the call succeeded, so it filled `stat`.
+        Some(unsafe { stat.assume_init() }.f_type)
+    };
+    // The field's type differs between C libraries.
+    Path::new(".").join(path).ancestors().find_map(file_system_type).map(i128::from)
+        == Some(libc::TMPFS_MAGIC.into())
+}
+
+/// Returns `false`, because the file system's type is looked up only on Linux.
+#[cfg(not(target_os = "linux"))]
+pub const fn is_in_memory(_path: &Path) -> bool {
+    false
+}
+
 /// Splits a device id into its major and minor numbers.
 #[cfg(target_os = "linux")]
 pub const fn device_numbers(device: u64) -> (u32, u32) {

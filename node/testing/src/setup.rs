@@ -18,7 +18,8 @@ const DEFAULT_PARTITIONS: &str = "num.partitions";
 
 /// The defaults of a test cluster: replicas stay where the test put them, and waits that only protect a large
 /// cluster are short.
-const TEST_DEFAULTS: [(&str, &str); 14] = [
+const TEST_DEFAULTS: [(&str, &str); 15] = [
+    ("highwater.acks.durable", "false"),
     // A disk in memory syncs at no cost, so a journal would only take memory.
     ("highwater.journal.bytes", "0"),
     ("highwater.healing", "advise"),

@@ -25,10 +25,11 @@ definitions! {
     "delete.records.purgatory.purge.interval.requests", Int, Some("1"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of DeleteRecords requests after which Kafka cleans up its list of delayed requests.";
-    "highwater.acks.durable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
+    "highwater.acks.durable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the broker waits until records are on the disks of the in-sync replicas before it \
-         acknowledges a write with acks=all. Turn this setting on if records must survive when all \
-         replicas lose power at the same time. A topic setting of the same name overrides this value.";
+         acknowledges a write with acks=all. With false, the newest records are lost if all replicas \
+         lose power at the same time. The default is false with --ephemeral and in test clusters. A topic \
+         setting of the same name overrides this value.";
     "highwater.checkpoint.grown.bytes", Long, Some("1048576"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
         "Threshold, in bytes, for flushing a log to disk in the background. The broker flushes an idle \
          log once the log holds this much unflushed data. For a log that is still receiving writes, the \
@@ -150,8 +151,8 @@ definitions! {
         "Data directory of the broker. Kafka accepts a list, but Highwater accepts only one directory.";
     "log.flush.interval.messages", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), High, ClusterWide, Implemented,
-        "Number of appended records after which a partition is flushed to the disk. By default the \
-         operating system decides when to flush. A topic can override this setting with flush.messages.";
+        "Number of appended records after which a partition is flushed to the disk, if its topic is not \
+         durable. The value 1 makes topics durable. A topic can override this setting with flush.messages.";
     "log.flush.interval.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Milliseconds after which new records are flushed to the disk. If you set no value, \
          log.flush.scheduler.interval.ms applies. A topic can override this setting with flush.ms.";
@@ -264,10 +265,9 @@ definitions! {
         "Size in bytes of the largest record batch that the broker accepts. For a compressed batch, the \
          limit applies to the compressed size. A topic can override this setting with max.message.bytes.";
     "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), High, ClusterWide, Implemented,
-        "Number of replicas that must be in sync for a write with acks=all to succeed. For example, with \
-         three replicas and a value of 2, one replica can fail without causing lost records or refused \
-         writes. The value is capped at the partition's number of replicas. A topic setting of the same \
-         name overrides this value.";
+        "Number of replicas that must be in sync for a write with acks=all to succeed. If it is not set, it \
+         is 2 for a partition with three or more replicas, and otherwise 1. The value is capped at the \
+         partition's number of replicas. A topic setting of the same name overrides this value.";
     "num.recovery.threads.per.data.dir", Int, Some("2"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
         "Number of threads with which Kafka recovers the logs of a data directory during broker startup.";
     "producer.id.expiration.check.interval.ms", Int, Some("600000"),

@@ -34,19 +34,19 @@ definitions! {
         "Milliseconds for which the files of deleted segments stay on the disk, so that reads in progress \
          can finish.";
     "flush.messages", Long, Some("9223372036854775807"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Number of appended records after which a partition is flushed to the disk. By default the \
-         operating system decides when to flush.";
+        "Number of appended records after which a partition is flushed to the disk, if the topic is not \
+         durable. The value 1 makes the topic durable, whatever highwater.acks.durable says.";
     "flush.ms", Long, Some("9223372036854775807"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds after which new records are flushed to the disk. By default the operating system \
-         decides when to flush.";
+        "Milliseconds after which new records are flushed to the disk, if the topic is not durable. By \
+         default the operating system decides when to flush such a topic.";
     "follower.replication.throttled.replicas", List, Some(""),
         ValidValues::ThrottledReplicas, Medium, ClusterWide, Implemented,
         "Follower replicas that are limited to follower.replication.throttled.rate while they catch up. \
          List them as PARTITION:BROKER pairs, or use '*' for all replicas.";
-    "highwater.acks.durable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
+    "highwater.acks.durable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the broker waits until records are on the disks of the in-sync replicas before it \
-         acknowledges a write with acks=all. Turn this setting on if records must survive when all \
-         replicas lose power at the same time.";
+         acknowledges a write with acks=all. With false, the newest records are lost if all replicas \
+         lose power at the same time.";
     "index.interval.bytes", Int, Some("4096"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Bytes of records after which the broker adds another entry to a log's index. A smaller value \
          lets the broker find an offset faster, but makes the index larger.";
@@ -96,9 +96,9 @@ definitions! {
         "Milliseconds for which a new record is protected from compaction, so that consumers can see \
          every value of a key.";
     "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Number of replicas that must be in sync for a write with acks=all to succeed. For example, with \
-         three replicas and a value of 2, one replica can fail without causing lost records or refused \
-         writes. The value is capped at the partition's number of replicas.";
+        "Number of replicas that must be in sync for a write with acks=all to succeed. If it is not set, it \
+         is 2 for a partition with three or more replicas, and otherwise 1. The value is capped at the \
+         partition's number of replicas.";
     "preallocate", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the broker reserves disk space for a segment in advance. Reserving space makes flushes \
          faster, but partitions with little data use more disk space than they need.";

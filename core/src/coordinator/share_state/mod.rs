@@ -248,26 +248,6 @@ impl ShareStateRequest {
         }
     }
 
-    /// Whether the request changes a queue on a durable topic, so that its records must be flushed before the reply.
-    /// A group that lost its start offset would skip acknowledged records. If the brokers' default is durable, so is
-    /// the coordinator's whole log.
-    pub fn is_durable(&self, image: &MetadataImage) -> bool {
-        match self {
-            Self::Claim { key, .. }
-            | Self::ClaimResolved { key, .. }
-            | Self::Write { key, .. }
-            | Self::Follow { key, .. }
-            | Self::ResetResolved(key, _)
-            | Self::Reset { key, .. } => image.is_marked_durable(key.partition.topic_id),
-            Self::Delete { topics: Some(topics), .. } => topics.iter().any(|id| image.is_marked_durable(*id)),
-            Self::Delete { topics: None, .. } => image.has_durable_user_topic(),
-            Self::Rewind(_) => true,
-            Self::Read(_) | Self::ReadGroup(_) | Self::ReadGroupResolved(..) | Self::TopicsDeleted(_) => {
-                false
-            }
-        }
-    }
-
     /// Converts a `Claim` into a `ClaimResolved` and a `ReadGroup` into a `ReadGroupResolved`, by adding topic
     /// metadata from `image`, the metadata of the coordinator's broker. Leaders of older releases do not send
     /// this information. From level 8, a `Reset` becomes a `ResetResolved`. Other requests are returned unchanged.

@@ -13,6 +13,7 @@
 
 use super::changes::BrokerAvailability;
 use super::comparison::LogComparison;
+use crate::config::effective_min_isr;
 use crate::ids::{BrokerId, PartitionEpoch, TopicPartition};
 use crate::metadata::records::PartitionState;
 use crate::{guard, planted};
@@ -60,10 +61,10 @@ pub(super) struct PartitionChange<'a> {
     removing: Vec<BrokerId>,
     data_loss: Option<BrokerDataLoss>,
     force_new_epoch: bool,
-    isr_min: usize,
+    isr_min: Option<usize>,
     /// Returns the `min.insync.replicas` that a given broker would apply as leader. If `None`, `isr_min`
     /// applies to every broker.
-    isr_min_of: Option<&'a dyn Fn(BrokerId) -> i32>,
+    isr_min_of: Option<&'a dyn Fn(BrokerId) -> Option<usize>>,
     election: ElectionMode,
     is_unclean_allowed: bool,
     candidates: &'a LeaderCandidates<'a>,
@@ -78,7 +79,7 @@ impl<'a> PartitionChange<'a> {
     /// the topic's `min.insync.replicas`, and `is_unclean_allowed` is its `unclean.leader.election.enable`.
     pub(super) fn new(
         before: &'a PartitionState,
-        isr_min: i32,
+        isr_min: Option<usize>,
         is_unclean_allowed: bool,
         candidates: &'a LeaderCandidates<'a>,
     ) -> Self {
@@ -90,7 +91,7 @@ impl<'a> PartitionChange<'a> {
             removing: before.removing.clone(),
             data_loss: None,
             force_new_epoch: false,
-            isr_min: usize::try_from(isr_min).unwrap_or(1).max(1),
+            isr_min,
             isr_min_of: None,
             election: ElectionMode::Online,
             is_unclean_allowed,
@@ -118,7 +119,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Sets the function that returns the `min.insync.replicas` that each broker would apply as leader.
-    pub(super) const fn with_isr_min_of(mut self, isr_min_of: &'a dyn Fn(BrokerId) -> i32) -> Self {
+    pub(super) const fn with_isr_min_of(mut self, isr_min_of: &'a dyn Fn(BrokerId) -> Option<usize>) -> Self {
         self.isr_min_of = Some(isr_min_of);
         self
     }
@@ -179,7 +180,7 @@ impl<'a> PartitionChange<'a> {
         let (dropped, retained): (Vec<_>, Vec<_>) =
             self.isr.iter().copied().partition(|member| !replicas.contains(member));
         let in_sync = retained.iter().filter(|member| !removing.contains(member)).count();
-        let required = self.isr_min.min(replicas.len() - removing.len());
+        let required = effective_min_isr(self.isr_min, replicas.len() - removing.len());
         if guard!(ReassignmentKeepsMinimum, dropped.is_empty() || in_sync >= required) {
             self.isr = retained;
         } else {
@@ -252,7 +253,7 @@ impl<'a> PartitionChange<'a> {
             return;
         }
         let remaining = after.replicas.iter().filter(|replica| is_retained(replica)).count();
-        if !guard!(ReassignmentKeepsMinimum, isr.len() >= self.isr_min.min(remaining)) {
+        if !guard!(ReassignmentKeepsMinimum, isr.len() >= effective_min_isr(self.isr_min, remaining)) {
             return;
         }
         after.replicas.retain(|replica| !after.removing.contains(replica));
@@ -269,7 +270,7 @@ impl<'a> PartitionChange<'a> {
     /// A member with a disk fault would delay every write for `replica.lag.time.max.ms`.
     fn remove_faulty_from_isr(&self, after: &mut PartitionState) {
         let healthy = after.isr.iter().filter(|member| self.is_healthy(**member)).count();
-        if healthy >= self.isr_min {
+        if healthy >= self.isr_min.unwrap_or_else(|| after.effective_min_isr(None)) {
             after.isr.retain(|member| !self.faulty.contains(member));
         }
     }
@@ -279,7 +280,7 @@ impl<'a> PartitionChange<'a> {
     /// to lead.
     fn can_commit(&self, after: &PartitionState) -> bool {
         let isr_min = match (after.leader, self.isr_min_of) {
-            (Some(leader), Some(isr_min_of)) => usize::try_from(isr_min_of(leader)).unwrap_or(1),
+            (Some(leader), Some(isr_min_of)) => isr_min_of(leader),
             _ => self.isr_min,
         };
         after.isr.len() >= after.effective_min_isr(isr_min)
@@ -443,7 +444,8 @@ mod tests {
     fn after_fencing(before: &str, active: &str, is_unclean_allowed: bool) -> String {
         with_active(active, |candidates| {
             let before = state(before);
-            let change = PartitionChange::new(&before, 2, is_unclean_allowed, candidates).without_inactive();
+            let change =
+                PartitionChange::new(&before, Some(2), is_unclean_allowed, candidates).without_inactive();
             change.build().map_or_else(|| "same".to_owned(), |after| format_state(&after))
         })
     }
@@ -490,7 +492,7 @@ mod tests {
             let after = with_active("23", |candidates| {
                 let before = state(before);
                 let data_loss = BrokerDataLoss { broker: b(1), is_total };
-                let change = PartitionChange::new(&before, 2, false, candidates)
+                let change = PartitionChange::new(&before, Some(2), false, candidates)
                     .without_inactive()
                     .with_data_loss(data_loss);
                 change.build().map_or_else(|| "same".to_owned(), |after| format_state(&after))
@@ -503,7 +505,7 @@ mod tests {
     fn an_unclean_election_chooses_an_empty_replica_last() {
         let after_disk_loss = with_active("2", |others| {
             let data_loss = BrokerDataLoss { broker: b(1), is_total: true };
-            PartitionChange::new(&state("12 1 - 1"), 1, false, others)
+            PartitionChange::new(&state("12 1 - 1"), Some(1), false, others)
                 .without_inactive()
                 .with_data_loss(data_loss)
                 .build()
@@ -511,7 +513,7 @@ mod tests {
         let after_disk_loss = after_disk_loss.expect("the partition loses its leader");
         for (active, leader) in [("12", 2), ("1", 1)] {
             let elected = with_active(active, |candidates| {
-                PartitionChange::new(&after_disk_loss, 1, false, candidates)
+                PartitionChange::new(&after_disk_loss, Some(1), false, candidates)
                     .with_election(ElectionMode::Unclean)
                     .build()
             });
@@ -523,14 +525,15 @@ mod tests {
     fn the_last_leader_is_preferred_among_eligible_replicas() {
         let before = with_active("", |none| {
             let before = state("123 3 12 3");
-            PartitionChange::new(&before, 3, false, none)
+            PartitionChange::new(&before, Some(3), false, none)
                 .without_inactive()
                 .build()
                 .expect("the partition loses its leader")
         });
         assert_eq!((format_state(&before).as_str(), before.last_leader), ("123 - 123 0", Some(b(3))));
         with_active("123", |all| {
-            let after = PartitionChange::new(&before, 3, false, all).build().expect("a leader is elected");
+            let after =
+                PartitionChange::new(&before, Some(3), false, all).build().expect("a leader is elected");
             assert_eq!((format_state(&after).as_str(), after.last_leader), ("123 3 12 3", None));
         });
     }
@@ -539,7 +542,7 @@ mod tests {
     fn isr_change_bumps_partition_epoch_and_leader_change_bumps_both_epochs() {
         with_active("123", |all| {
             let before = state("123 123 - 1");
-            let change = |isr: &str| PartitionChange::new(&before, 2, false, all).with_isr(ids(isr));
+            let change = |isr: &str| PartitionChange::new(&before, Some(2), false, all).with_isr(ids(isr));
             let shrunk = change("12").build().expect("the ISR changes");
             assert_eq!((shrunk.leader_epoch, shrunk.partition_epoch), (LeaderEpoch(5), PartitionEpoch(10)));
             let moved = change("23").build().expect("the leader changes");
@@ -556,7 +559,7 @@ mod tests {
             {
                 let before = state(before);
                 let change =
-                    PartitionChange::new(&before, 2, false, all).with_election(ElectionMode::Preferred);
+                    PartitionChange::new(&before, Some(2), false, all).with_election(ElectionMode::Preferred);
                 assert_eq!(change.build().as_ref().map(format_state).as_deref(), expected);
             }
         });
@@ -572,7 +575,7 @@ mod tests {
             ("1 1 - 1", ElectionMode::Online, None),
         ] {
             let before = state(before);
-            let change = PartitionChange::new(&before, 1, false, &all).with_election(election);
+            let change = PartitionChange::new(&before, Some(1), false, &all).with_election(election);
             assert_eq!(change.build().as_ref().map(format_state).as_deref(), expected);
         }
     }
@@ -582,7 +585,8 @@ mod tests {
         with_active("1234", |all| {
             let mut before = state("4321 321 - 1");
             (before.adding, before.removing) = (ids("4"), ids("1"));
-            let change = |isr: &str| PartitionChange::new(&before, 2, false, all).with_isr(ids(isr)).build();
+            let change =
+                |isr: &str| PartitionChange::new(&before, Some(2), false, all).with_isr(ids(isr)).build();
             let pending = change("31").expect("the ISR changes");
             assert_eq!((format_state(&pending).as_str(), pending.is_reassigning()), ("4321 31 - 1", true));
             let done = change("4321").expect("the reassignment completes");
@@ -600,7 +604,7 @@ mod tests {
             let mut before = state("231 13 - 1");
             (before.adding, before.removing) = (ids("3"), ids("1"));
             let cancel = |before: &PartitionState| {
-                let change = PartitionChange::new(before, 2, false, all);
+                let change = PartitionChange::new(before, Some(2), false, all);
                 change.with_replicas(ids("21"), Vec::new(), Vec::new()).build()
             };
             let pending = cancel(&before).expect("the reassignment changes");
@@ -610,7 +614,7 @@ mod tests {
                 ("3".to_owned(), "3".to_owned())
             );
             assert_eq!(cancel(&pending), None, "cancelling again changes nothing");
-            let done = PartitionChange::new(&pending, 2, false, all).with_isr(ids("132")).build();
+            let done = PartitionChange::new(&pending, Some(2), false, all).with_isr(ids("132")).build();
             let done = done.expect("2 has caught up");
             assert_eq!((format_state(&done).as_str(), done.is_reassigning()), ("21 12 - 1", false));
             before.isr = ids("123");
@@ -623,18 +627,18 @@ mod tests {
     fn a_reassignment_waits_until_remaining_replicas_meet_min_isr() {
         with_active("123", |all| {
             let before = state("123 12 - 1");
-            let change = PartitionChange::new(&before, 2, false, all);
+            let change = PartitionChange::new(&before, Some(2), false, all);
             let started = change
                 .with_replicas(ids("312"), Vec::new(), ids("1"))
                 .build()
                 .expect("the reassignment starts");
             // Removing broker 1 now would leave the committed records on broker 2 alone.
             assert_eq!((format_state(&started).as_str(), started.is_reassigning()), ("312 12 - 1", true));
-            let done = PartitionChange::new(&started, 2, false, all).with_isr(ids("123")).build();
+            let done = PartitionChange::new(&started, Some(2), false, all).with_isr(ids("123")).build();
             let done = done.expect("3 has caught up");
             assert_eq!((format_state(&done).as_str(), done.is_reassigning()), ("32 23 - 3", false));
             // If the target has fewer replicas than the minimum, it is enough that all of them are in sync.
-            let change = PartitionChange::new(&before, 2, false, all);
+            let change = PartitionChange::new(&before, Some(2), false, all);
             let single_replica = change
                 .with_replicas(ids("12"), Vec::new(), ids("2"))
                 .build()

@@ -2,8 +2,8 @@
 
 use super::DescribeContext;
 use crate::config::{
-    self, BROKER, CLIENT_METRICS, ConfigLayers, ConfigMap, ConfigSource, ConfigSynonym, GROUP, ResolvedValue,
-    SettingDefinition, TOPIC, UpdateMode,
+    self, BROKER, CLIENT_METRICS, ConfigLayers, ConfigMap, ConfigSource, ConfigSynonym, GROUP,
+    MIN_INSYNC_REPLICAS, ResolvedValue, SettingDefinition, TOPIC, UpdateMode, effective_min_isr,
 };
 use crate::metadata::controller::resource_type;
 use crate::metadata::image::MetadataImage;
@@ -96,7 +96,12 @@ impl ConfigDescriber<'_> {
         let overrides = self.image.config(&Resource::Topic(topic.id));
         let entry = |definition: &'static SettingDefinition| {
             let synonyms = || layers.topic_synonyms(overrides, definition);
-            self.entry(definition, layers.topic(overrides, definition), false, synonyms)
+            let mut value = layers.topic(overrides, definition);
+            if definition.name == MIN_INSYNC_REPLICAS && value.source == ConfigSource::Default {
+                let min_isr = topic.partitions.iter().map(|(_, state)| state.effective_min_isr(None)).min();
+                value.text = Some(min_isr.unwrap_or(1).to_string().into());
+            }
+            self.entry(definition, value, false, synonyms)
         };
         Ok(TOPIC.definitions().filter(|d| is_requested(d.name)).map(entry).collect())
     }
@@ -193,10 +198,15 @@ impl ConfigDescriber<'_> {
         entries.into_values().collect()
     }
 
-    /// Returns the current default of `default.replication.factor`, which depends on the number of brokers.
-    /// Returns `None` if `name` is any other setting.
+    /// Returns the current default of a setting whose default depends on the number of brokers, or else `None`.
     fn auto_default(&self, name: &str) -> Option<String> {
-        (name == DEFAULT_REPLICATION_FACTOR_SETTING).then(|| auto_replication_factor(self.image).to_string())
+        let factor = || auto_replication_factor(self.image).unsigned_abs().into();
+        match name {
+            DEFAULT_REPLICATION_FACTOR_SETTING => Some(factor()),
+            MIN_INSYNC_REPLICAS => Some(effective_min_isr(None, factor())),
+            _ => None,
+        }
+        .map(|value: usize| value.to_string())
     }
 
     fn broker_loggers(&self, name: &str, is_requested: impl Fn(&str) -> bool) -> DescribedConfigs {

@@ -79,7 +79,7 @@ fn a_leader_whose_file_lacks_min_isr_uses_the_value_of_other_brokers() {
     cluster.restart_leader(BrokerProcess::Combined(&[]));
     cluster.fence(&[2]);
     assert_eq!(cluster.partition_summary(), "1 1 2");
-    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 2, "a broker that is down counts");
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, Some(2), "a broker that is down counts");
     let overridden = cluster.harness.image().overridden_settings(&config_map(&[]));
     assert_eq!(
         Vec::from_iter(overridden.iter().map(|setting| (setting.name, setting.announced_by))),
@@ -104,13 +104,23 @@ fn the_config_file_of_the_controller_does_not_affect_the_elr() {
 fn a_rolling_change_raises_the_minimum_with_the_first_broker_and_lowers_it_with_the_last() {
     let mut cluster = ClusterHarness::with_two_brokers(&[]);
     cluster.restart(2, 2, BrokerProcess::Combined(MIN_ISR_TWO));
-    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 2);
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, Some(2));
     cluster.alter_isr(1, cluster.isr_proposal(&[1, 2])).expect("2 has caught up");
     cluster.fence(&[2]);
     assert_eq!(cluster.partition_summary(), "1 1 2");
     cluster.restart(2, 3, BrokerProcess::Combined(&[]));
-    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 1);
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, None);
     assert_eq!(cluster.partition_summary(), "1 1 -", "the leader commits alone from now on");
+}
+
+#[test]
+fn a_minimum_of_one_applies_only_if_every_file_has_it() {
+    let one = &[("min.insync.replicas", "1")];
+    let mut cluster = ClusterHarness::with_two_brokers(one);
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, Some(1));
+    cluster.restart(2, 2, BrokerProcess::Combined(&[]));
+    assert_eq!(cluster.topic_config_with(one).insync_replicas_min, None);
+    assert!(cluster.harness.image().min_isr_findings().is_empty(), "a rolling upgrade passes this state");
 }
 
 #[test]
@@ -119,7 +129,7 @@ fn the_settings_of_an_unregistered_broker_no_longer_count() {
     cluster.restart(2, 2, BrokerProcess::Combined(MIN_ISR_TWO));
     let plan = cluster.harness.controller.plan_unregister_broker(cluster.harness.context(), BrokerId(2));
     cluster.harness.commit(plan).expect("the broker was registered");
-    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, 1);
+    assert_eq!(cluster.topic_config_with(&[]).insync_replicas_min, None);
 }
 
 #[test]

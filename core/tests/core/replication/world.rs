@@ -215,7 +215,7 @@ fn broker_index(broker: BrokerId) -> usize {
 }
 
 fn settings() -> ReplicaSettings {
-    ReplicaSettings { min_isr: MIN_ISR, lag_max: LAG_MAX, ..ReplicaSettings::default() }
+    ReplicaSettings { min_isr: Some(MIN_ISR), lag_max: LAG_MAX, ..ReplicaSettings::default() }
 }
 
 impl ReplicationHarness {

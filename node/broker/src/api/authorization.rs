@@ -355,10 +355,6 @@ impl BrokerAccess {
         self.node.replicas().offset_rewinder().is_pending(coordinator, is_requested)
     }
 
-    pub(super) fn is_durable_topic(&self, topic: TopicId) -> bool {
-        self.node.is_durable_topic(topic)
-    }
-
     pub(super) fn data_dir(&self) -> &DataDir {
         self.node.data_dir()
     }

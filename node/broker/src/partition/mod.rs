@@ -575,8 +575,7 @@ impl Partition {
         on_reply: impl FnOnce(Q::Reply) + Send + 'static,
     ) {
         let on_reply = |reply| on_reply(Q::from_reply(reply));
-        let is_durable = request.is_durable();
-        self.submit_to_coordinator::<Q::Coordinator>(request.into_request(), on_reply, is_durable);
+        self.request_coordinator_raw::<Q::Coordinator>(request.into_request(), on_reply);
     }
 
     /// Like [`Partition::request_coordinator`], but takes the coordinator's general request type, for example a
@@ -586,24 +585,11 @@ impl Partition {
         request: C::Request,
         on_reply: impl FnOnce(C::Reply) + Send + 'static,
     ) {
-        self.submit_to_coordinator::<C>(request, on_reply, false);
-    }
-
-    /// Like [`Partition::request_coordinator_raw`]. With `is_durable`, the replicas flush the request's records.
-    pub(crate) fn submit_to_coordinator<C: Coordinator>(
-        &self,
-        request: C::Request,
-        on_reply: impl FnOnce(C::Reply) + Send + 'static,
-        is_durable: bool,
-    ) {
         let mut pending = Some((request, on_reply));
         // If the partition has panicked, the closure does not run and the request stays in `pending`.
         let _ = self.step(|state, now| {
             let Some((request, on_reply)) = pending.take() else { return };
             state.cell.coordinators_mut().request::<C>(now, request, |(), reply| on_reply(reply));
-            if is_durable {
-                state.cell.coordinators_mut().make_planned_durable();
-            }
         });
         if let Some((request, on_reply)) = pending {
             on_reply(C::reject(request, ErrorCode::NotCoordinator));

@@ -418,7 +418,12 @@ mod tests {
     fn a_checkpoint_keeps_the_durable_batches_that_it_covers() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut log = log(dir.path());
-        let mut builder = BatchBuilder::new(Codec::None).durable();
+        let mut builder = {
+            use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+            BatchBuilder::new(Codec::None)
+                .idempotent(ProducerId(7), ProducerEpoch(0), Sequence(0))
+                .transactional()
+        };
         builder.push(NOW, None, Some(b"commit"), &[]);
         let batch = stamp(&builder.build(), log.end(), LeaderEpoch(2), None);
         let appended = log.append(&batch.header, batch.head(), batch.rest(), NOW);

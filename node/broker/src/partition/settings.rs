@@ -117,7 +117,7 @@ const fn backup_restore_policy(topic: &TopicConfig) -> replica::BackupRestorePol
 /// Builds the settings of the replica state machine.
 pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::ReplicaSettings {
     replica::ReplicaSettings {
-        min_isr: planted!(MinIsrAsSet, 1, usize::try_from(topic.insync_replicas_min).unwrap_or(1)),
+        min_isr: planted!(MinIsrAsSet, Some(1), topic.insync_replicas_min),
         acks_durable: topic.acks_durable,
         has_durable_transactions: topic.has_durable_transactions,
         flush_messages: topic.flush_messages.unwrap_or(i64::MAX),

@@ -258,9 +258,6 @@ fn prepare(
         }
     }
     let DeadLetterBatchBuilder { builder, count, skipped, is_missing_keys, .. } = batch;
-    // The queue of a durable topic stores durably that these records are finished, so their dead letters must last too.
-    let needs_flush = source.partition.config().acks_durable && !topic_config.acks_durable;
-    let builder = if needs_flush { builder.durable() } else { builder };
     let batch = (count > 0).then(|| builder.build().bytes().to_vec());
     Ok(PreparedDeadLetters {
         target,

@@ -308,8 +308,7 @@ fn request_local_coordinator(
     let image = view.image();
     match (view.partition_table().get(partition), request.resolve(&image)) {
         (Some(partition), Ok(request)) => {
-            let is_durable = request.is_durable(&image);
-            partition.submit_to_coordinator::<ShareStateCoordinator>(request, on_reply, is_durable);
+            partition.request_coordinator_raw::<ShareStateCoordinator>(request, on_reply);
         }
         (None, Ok(request)) => on_reply(request.into_rejection(ErrorCode::NotCoordinator)),
         (_, Err(rejection)) => on_reply(rejection),

@@ -8,6 +8,7 @@ use std::fs;
 /// These groups have their coordinators on different nodes.
 const GROUPS: [&str; 3] = ["a", "b", "c"];
 const SETTINGS: &[&str] = &[
+    "highwater.acks.durable=false",
     "offsets.topic.num.partitions=3",
     "offsets.topic.replication.factor=1",
     "group.initial.rebalance.delay.ms=0",
@@ -40,19 +41,6 @@ fn lose_consumed_records(cluster: &mut Cluster, consume: impl Fn(&Cluster)) -> u
     leader
 }
 
-fn count_durable_batches(cluster: &Cluster) -> usize {
-    count_durable_batches_in(cluster, "__consumer_offsets")
-}
-
-/// Counts the durable batches in the first three partitions of `topic`, on all nodes.
-fn count_durable_batches_in(cluster: &Cluster, topic: &str) -> usize {
-    let segment = |node, index| cluster.dir.path().join(format!("{node}/{topic}-{index}/{:020}.log", 0));
-    let segments =
-        (1..=3).flat_map(|node| (0..3).filter_map(move |index| fs::read(segment(node, index)).ok()));
-    let batches = segments.flat_map(|bytes| highwater_core::batch::complete_batches(bytes.into()));
-    batches.filter(|(header, _)| header.attributes.is_durable()).count()
-}
-
 fn assert_reads_new_records(cluster: &Cluster, group: &str) {
     let line = format!("group {group} resumes rides:0 at offset 2 instead of 5");
     Retry::within(TEST_TIMEOUT).run(|| ensure(cluster.has_any_node_logged(&line), || line.clone()));
@@ -68,11 +56,6 @@ fn groups_read_the_records_that_reuse_lost_offsets() {
     for group in GROUPS {
         assert_reads_new_records(&cluster, group);
     }
-    assert_eq!(
-        count_durable_batches(&cluster),
-        GROUPS.len(),
-        "the lowered offsets survive another power loss"
-    );
 }
 
 #[test]
@@ -128,53 +111,4 @@ fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
     let group = Retry::within(TEST_TIMEOUT)
         .run(|| GROUPS.into_iter().find(has_rewound).ok_or_else(|| "no offset was lowered".to_owned()));
     assert_reads_new_records(&cluster, group);
-}
-
-#[test]
-fn only_the_queues_of_durable_topics_are_durable() {
-    let cluster = Cluster::start_with(
-        1,
-        &["share.coordinator.state.topic.num.partitions=3", "offsets.topic.num.partitions=3"],
-    );
-    let durable_states = || count_durable_batches_in(&cluster, "__share_group_state");
-    cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
-    cluster.run(&["topic", "create", "rides"], "");
-    for (topic, is_durable) in [("rides", false), ("payments", true)] {
-        let dead_letters = format!("dlq.{topic}");
-        cluster.produce(topic, 0..1);
-        let setting = format!("--config=errors.deadletterqueue.topic.name={dead_letters}");
-        cluster.run(&["group", "alter", topic, &setting], "");
-        let work =
-            ["work", topic, "--group", topic, "--from-beginning", "--reject", "--idle=1", "--", "false"];
-        Retry::within(TEST_TIMEOUT).until("the dead letter is missing", || {
-            // The exit status reports the rejected record.
-            let _ = cluster.try_run(&work, "");
-            cluster
-                .try_run(&["consume", &dead_letters, "--from=earliest"], "")
-                .is_ok_and(|text| !text.is_empty())
-        });
-        assert_eq!(durable_states() > 0, is_durable, "{topic}");
-        assert_eq!(count_durable_batches(&cluster) > 0, is_durable, "the group of {topic}");
-        assert_eq!(count_durable_batches_in(&cluster, &dead_letters) > 0, is_durable, "{topic}");
-    }
-    let before_reset = durable_states();
-    let reset =
-        ["group", "reset-offsets", "payments", "--topic=payments", "--to-earliest", "--share", "--execute"];
-    cluster.run(&reset, "");
-    assert!(durable_states() > before_reset);
-}
-
-#[test]
-fn only_the_offset_commits_of_durable_topics_are_durable() {
-    let cluster = Cluster::start_with(3, SETTINGS);
-    cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
-    cluster.run(&["topic", "create", "rides"], "");
-    for (topic, is_durable) in [("rides", false), ("payments", true)] {
-        cluster.produce(topic, 0..2);
-        cluster.run(&["consume", topic, "--from=earliest", "--group", topic], "");
-        assert_eq!(count_durable_batches(&cluster) > 0, is_durable, "{topic}");
-    }
-    let commits = count_durable_batches(&cluster);
-    cluster.run(&["group", "delete", "payments"], "");
-    assert!(count_durable_batches(&cluster) > commits, "the deletion of the offsets is durable too");
 }

@@ -76,17 +76,13 @@ fn find_outdated_settings(
         ));
     }
     let expected = (
-        (
-            i64::from(config.insync_replicas_min),
-            config.acks_durable,
-            config.flush_messages.unwrap_or(i64::MAX),
-        ),
+        (config.insync_replicas_min, config.acks_durable, config.flush_messages.unwrap_or(i64::MAX)),
         (i64::from(config.segment_bytes), i64::from(config.index_interval_bytes), config.retention_ms),
     );
     let actual = partition.inspect(|replica, log| {
         let (settings, log) = (replica.settings(), log.config());
         (
-            (settings.min_isr as i64, settings.acks_durable, settings.flush_messages),
+            (settings.min_isr, settings.acks_durable, settings.flush_messages),
             (i64::from(log.segment_bytes), i64::from(log.index_interval_bytes), log.retention_ms),
         )
     });

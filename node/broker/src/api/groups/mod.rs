@@ -27,7 +27,6 @@ use crate::partition::Partition;
 use crate::requests::response_collector::collect;
 use highwater_core::config::AssignedGroupConfig;
 use highwater_core::coordinator::CoordinatorRequest;
-use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::requests::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
@@ -411,9 +410,7 @@ fn delete_groups(
     for (partition, groups) in routed {
         let part = collector.clone();
         let on_reply = move |response: DeleteGroupsResponse| part.complete(response.results);
-        // The groups may have offsets of any topic. Transactions are durable while some topic is.
-        let is_durable = partition.config().has_durable_transactions;
-        partition.request_coordinator(WithDurability { request: DeleteGroups(groups), is_durable }, on_reply);
+        partition.request_coordinator(DeleteGroups(groups), on_reply);
     }
 }
 

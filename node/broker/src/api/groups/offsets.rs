@@ -11,7 +11,6 @@ use crate::api::authorization::Operation::{Delete, Describe, Read};
 use crate::api::authorization::{BrokerAccess, CoordinatorAccess};
 use crate::partition::Partition;
 use crate::requests::response_collector::collect;
-use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::can_serve_offsets;
 use highwater_core::coordinator::group::requests::{
     OffsetCommit, OffsetDelete, OffsetFetch, StableOffsetFetch,
@@ -48,9 +47,7 @@ pub(in crate::api) fn offset_commit(call: RequestCall<'_>, mut request: OffsetCo
         return call.responder.send(&OffsetCommitResponse { topics: rejected, ..Default::default() });
     }
     let group_id = request.group_id.clone();
-    let is_durable =
-        request.topics.iter().any(|topic| call.broker.is_durable_topic(TopicId(topic.topic_id.0)));
-    let commit = WithDurability { request: OffsetCommit(call.responder.version(), request), is_durable };
+    let commit = OffsetCommit(call.responder.version(), request);
     let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
     query_coordinator(coordinator, commit, call.responder, |response| with_rejected(response, rejected));
 }
@@ -357,9 +354,6 @@ pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDe
     }
     request.topics.retain(|topic| !topic.partitions.is_empty());
     let group_id = request.group_id.clone();
-    let is_durable =
-        |name: &str| image.topic(name).is_some_and(|topic| call.broker.is_durable_topic(topic.id));
-    let has_durable_topic = request.topics.iter().any(|topic| is_durable(&topic.name));
     let coordinator = call.coordinator(Delete, &OFFSETS, &group_id);
     let add_rejected = move |mut response: OffsetDeleteResponse| {
         if response.error_code == ErrorCode::None {
@@ -371,7 +365,7 @@ pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDe
         response
     };
     let released = ReleasedOffsets::of(&image, &request);
-    let deletion = WithDurability { request: OffsetDelete(request), is_durable: has_durable_topic };
+    let deletion = OffsetDelete(request);
     let partition = coordinator.and_then(CoordinatorAccess::local_partition);
     let Some((released, partition)) = released.zip(partition.ok()) else {
         return query_named_group(coordinator, deletion, call.responder, add_rejected);

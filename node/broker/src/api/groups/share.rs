@@ -10,12 +10,12 @@ use crate::api::authorization::{BrokerAccess, missing_permission_message};
 use crate::api::share::NOT_FINALIZED;
 use crate::api::{RequestCall, Responder};
 use crate::requests::response_collector::collect;
+use highwater_core::coordinator::CoordinatorRequest;
 use highwater_core::coordinator::group::requests::{
     ShareCreate, ShareGroupDescribe, ShareHeartbeat, ShareMembers,
 };
 use highwater_core::coordinator::group::share::ShareContext;
 use highwater_core::coordinator::internal_topics::{OFFSETS, SHARE_STATE};
-use highwater_core::coordinator::{CoordinatorRequest, WithDurability};
 use highwater_core::security::Resource;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -73,11 +73,7 @@ fn submit_heartbeat(
     responder: Responder,
 ) {
     let group_id = request.group_id.clone();
-    // A queue's durable state must not outlive its group, without which no operator can see or delete that state.
-    let mut topics =
-        request.subscribed_topic_names.iter().flatten().filter_map(|name| context.image.topic(name));
-    let is_durable = topics.any(|topic| context.image.is_marked_durable(topic.id));
-    let coordinator_request = WithDurability { request: ShareHeartbeat(context, request), is_durable };
+    let coordinator_request = ShareHeartbeat(context, request);
     query_coordinator(
         broker.coordinator(Read, &OFFSETS, &group_id),
         coordinator_request,
@@ -150,9 +146,7 @@ pub(super) fn query_member_count_or_create(
     group_id: &str,
     callback: impl FnOnce(Result<usize, ErrorCode>) + Send + 'static,
 ) {
-    let is_durable = broker.metadata().image().has_durable_user_topic();
-    let request = WithDurability { request: ShareCreate(group_id.to_owned()), is_durable };
-    count_members(broker, operation, group_id, request, callback);
+    count_members(broker, operation, group_id, ShareCreate(group_id.to_owned()), callback);
 }
 
 fn count_members(

@@ -9,7 +9,6 @@ use crate::runtime::timers::DeadlineHandler;
 use crate::storage::log::{DataDir, LastRun};
 use crate::view::NodeView;
 use file::{RewindFile, UnreportedLogs};
-use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::ResumedLog;
 use highwater_core::coordinator::group::requests::RewindOffsets;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE, SHARE_STATE_TOPIC};
@@ -274,9 +273,9 @@ impl OffsetRewinder {
                     }
                 };
                 if &**partition.topic() == SHARE_STATE_TOPIC {
-                    partition.request_coordinator(durable(RewindShareState(logs)), on_reply);
+                    partition.request_coordinator(RewindShareState(logs), on_reply);
                 } else {
-                    partition.request_coordinator(durable(RewindOffsets(logs)), on_reply);
+                    partition.request_coordinator(RewindOffsets(logs), on_reply);
                 }
             }
         }
@@ -292,11 +291,6 @@ fn coordinators(image: &MetadataImage) -> impl Iterator<Item = TopicPartition> {
     coordinator_topics(image).flat_map(|topic| {
         topic.partitions.iter().map(|(index, _)| TopicPartition { topic_id: topic.id, partition: *index })
     })
-}
-
-/// The leader forgets a loss after the reply, so another power loss must not undo the coordinator's changes.
-const fn durable<Q>(request: Q) -> WithDurability<Q> {
-    WithDurability { request, is_durable: true }
 }
 
 impl DeadlineHandler for OffsetRewinder {

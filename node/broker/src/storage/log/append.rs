@@ -166,9 +166,7 @@ impl Log {
     /// Copies the batches that were just written at `position`, if the log uses the journal and they are small.
     fn retain_for_journal(&mut self, position: u64, batches: &[NewBatch<'_>]) {
         let Some(bytes_max) = self.config.journal_append_bytes_max else { return };
-        let is_durable = |batch: &NewBatch<'_>| {
-            batch.header.attributes.is_transactional() || batch.header.attributes.is_durable()
-        };
+        let is_durable = |batch: &NewBatch<'_>| batch.header.attributes.is_transactional();
         if self.config.is_journal_for_durable_batches_only && !batches.iter().any(is_durable) {
             return;
         }

@@ -44,8 +44,7 @@ pub struct LogConfig {
     pub step_bytes: usize,
     /// `highwater.journal.append.bytes.max`, or `None` if the log does not use the journal.
     pub journal_append_bytes_max: Option<usize>,
-    /// Whether only transactional batches and those marked as durable wait for a flush. The log then copies no
-    /// other batches for the journal.
+    /// Whether only transactional batches wait for a flush. The log then copies no other batches for the journal.
     pub is_journal_for_durable_batches_only: bool,
 }
 

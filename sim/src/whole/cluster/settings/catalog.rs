@@ -75,7 +75,7 @@ pub(super) const SETTINGS: &[ModelledSetting] = &[
         ..number(
             MIN_ISR,
             1,
-            Observer::Partition(|partition| of_replica(partition, |used| used.min_isr as i64)),
+            Observer::Partition(|partition| of_replica(partition, |used| used.min_isr.unwrap_or(1) as i64)),
         )
     },
     ModelledSetting {
@@ -83,11 +83,7 @@ pub(super) const SETTINGS: &[ModelledSetting] = &[
         kind: ValueKind::SafeIfTrue,
         weaker: &[("highwater.acks.durable", "false")],
         safer: &[("highwater.acks.durable", "true"), ("highwater.acks.durable", "TRUE")],
-        ..number(
-            "highwater.acks.durable",
-            0,
-            Observer::Partition(|partition| of_replica(partition, |used| used.acks_durable.into())),
-        )
+        ..number("highwater.acks.durable", 1, Observer::Partition(durability))
     },
     ModelledSetting {
         synonyms: &[("log.retention.minutes", MINUTE_MS), ("log.retention.hours", HOUR_MS)],
@@ -276,6 +272,16 @@ impl ModelledSetting {
 
 fn of_replica(partition: &Partition, read: fn(&ReplicaSettings) -> i64) -> Option<i64> {
     partition.inspect(|replica, _| read(replica.settings())).ok()
+}
+
+/// Returns whether a replica is durable, or `None` if other settings than `highwater.acks.durable` can make it so.
+fn durability(partition: &Partition) -> Option<i64> {
+    let config = partition.config();
+    let can_inherit = partition.topic().starts_with("__") || config.is_dead_letter_queue;
+    if config.acks_durable && (can_inherit || config.flush_messages == Some(1)) {
+        return None;
+    }
+    of_replica(partition, |used| used.acks_durable.into())
 }
 
 fn of_log(partition: &Partition, read: fn(&LogConfig) -> i64) -> Option<i64> {
