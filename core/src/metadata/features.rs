@@ -63,8 +63,11 @@ const FORMAT_INSTANCE_INCARNATIONS: i16 = 8;
 /// the controller restores the redundancy of voters and replicas.
 pub const FORMAT_REDUNDANCY: i16 = 8;
 
+/// The first metadata format level that records for which topics nobody has chosen a replication factor.
+pub(crate) const FORMAT_DEFAULT_FACTORS: i16 = 9;
+
 /// The newest metadata format level that this release supports.
-pub const FORMAT_NEWEST: i16 = FORMAT_REDUNDANCY;
+pub const FORMAT_NEWEST: i16 = FORMAT_DEFAULT_FACTORS;
 
 impl super::MetadataImage {
     /// Whether the cluster has finalized [`FORMAT_REDUNDANCY`], so that every node can decode the records and

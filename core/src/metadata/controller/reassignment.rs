@@ -112,6 +112,12 @@ impl Controller {
                 records.push(Record::Healing(HealingRecord::ReducedFactor { partition, is_reduced }));
             }
         }
+        let chooses_factor =
+            requested.replicas.as_ref().is_some_and(|target| target.len() != before.target_replicas().len());
+        if chooses_factor && self.latest.healing().has_default_factor(topic.id) {
+            records
+                .push(Record::Healing(HealingRecord::DefaultFactor { topic: topic.id, is_default: false }));
+        }
         Ok(records)
     }
 

@@ -5,6 +5,8 @@ use crate::config::{
     BROKER, BrokerConfig, ConfigLayers, ConfigMap, ConfigSource, SettingDefinition, TOPIC, validate_topic,
 };
 use crate::ids::{BrokerId, TopicId};
+use crate::metadata::features::{FORMAT_DEFAULT_FACTORS, FORMAT_FEATURE};
+use crate::metadata::healing::HealingRecord;
 use crate::metadata::placement::{
     DEFAULT_REPLICATION_FACTOR_SETTING, ReplicaPlacer, auto_replication_factor, cap_replication_factor,
 };
@@ -225,6 +227,14 @@ impl Controller {
             name,
             value: Some(value),
         }));
+        let is_factor_chosen = topic.replication_factor != -1
+            || !topic.assignments.is_empty()
+            || self.is_default_factor_configured(context);
+        if !is_factor_chosen && self.latest.feature_level(FORMAT_FEATURE) >= FORMAT_DEFAULT_FACTORS {
+            planned
+                .records
+                .push(Record::Healing(HealingRecord::DefaultFactor { topic: id, is_default: true }));
+        }
         Ok(result)
     }
 
@@ -340,12 +350,17 @@ impl Controller {
     /// `default.replication.factor` if it is set. Otherwise it is the number of registered brokers that are not
     /// being decommissioned, limited to between one and three.
     fn default_replication_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
+        if self.is_default_factor_configured(context) {
+            config.default_replication_factor
+        } else {
+            auto_replication_factor(&self.latest)
+        }
+    }
+
+    fn is_default_factor_configured(&self, context: PlanContext<'_>) -> bool {
         let definition =
             BROKER.definition(DEFAULT_REPLICATION_FACTOR_SETTING).expect("the name is a broker setting");
-        match self.with_layers(context, |layers| layers.broker(definition).source) {
-            ConfigSource::Default => auto_replication_factor(&self.latest),
-            _ => config.default_replication_factor,
-        }
+        self.with_layers(context, |layers| layers.broker(definition).source) != ConfigSource::Default
     }
 
     /// Returns the initial state of partition `index`, with replicas on the brokers that `placer` chooses.

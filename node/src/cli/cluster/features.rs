@@ -32,6 +32,7 @@ const LEVEL_DESCRIPTIONS: &[(&str, i16, &str)] = &[
     (FORMAT_FEATURE, 6, "mirrors of other clusters"),
     (FORMAT_FEATURE, 7, "a broker whose disk is full or stalls hands over its leaders"),
     (FORMAT_FEATURE, 8, "healing of replicas and voters, and elections that compare logs"),
+    (FORMAT_FEATURE, 9, "a new topic's default replication factor grows with the cluster"),
     (SHARE_VERSION, 1, "share groups (KIP-932), which work on a topic as on a queue"),
     (TRANSACTION_VERSION, 1, "transactions (KIP-98)"),
     (TRANSACTION_VERSION, 2, "a new producer epoch for each transaction (KIP-890)"),

@@ -249,10 +249,36 @@ fn the_fewest_in_sync_replicas_go_first_and_a_node_has_two_moves() {
 }
 
 #[test]
-fn only_internal_topics_get_more_replicas() {
+fn an_internal_topic_gets_more_replicas_but_a_chosen_factor_stays() {
     let mut healing = HealingHarness::new("----", &[&[1]]);
     healing.cluster.harness.create_one(assigned("__consumer_offsets", &[(0, &[1])]));
     assert_eq!(healing.replicas_after_round(), "1>123 1");
+}
+
+#[test]
+fn a_factor_that_nobody_chose_grows_until_an_operator_chooses_one() {
+    let mut healing = HealingHarness::new("----", &[&[1]]);
+    let topic =
+        CreatableTopic { name: "u".into(), num_partitions: 1, replication_factor: -1, ..Default::default() };
+    let topic_id = TopicId(healing.cluster.harness.create_one(topic).topic_id.0);
+    // This is the state of a topic that was created while the cluster had one broker.
+    let partition = TopicPartition { topic_id, partition: PartitionIndex(1) };
+    healing.commit(vec![Record::Partition {
+        partition,
+        state: PartitionState::new(vec![BrokerId(2)], vec![BrokerId(2)]),
+    }]);
+    let harness = &mut healing.cluster.harness;
+    let restored = MetadataImage::restore(&harness.image().snapshot(), harness.image().offset());
+    harness.controller = Controller::new(restored);
+    let moves = healing.snapshot().plan().status.moves;
+    assert_eq!(Vec::from_iter(moves.iter().map(|it| (&*it.topic, it.partition, it.to.len()))), [("u", 1, 3)]);
+
+    let harness = &mut healing.cluster.harness;
+    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![1]) }];
+    let topics = vec![ReassignableTopic { name: "u".into(), partitions }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    harness.commit(harness.controller.plan_alter_reassignments(harness.context(), &request));
+    assert_eq!(healing.round().totals.moves(), 0);
 }
 
 #[test]
