@@ -116,6 +116,7 @@ fn plan_with_all_features() -> ClusterPlan {
         has_low_disks: true,
         has_small_steps: true,
         has_edge_cases: true,
+        has_default_settings: true,
         has_operator_faults: true,
         has_disasters: true,
         ..ClusterPlan::default()

@@ -264,7 +264,7 @@ fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWo
         + if scenario.has_transactions { ACTOR_COUNT } else { 0 }
         + if store.is_some() { STORE_CLIENTS } else { 0 };
     let is_durable_drawn = rng.happens(300);
-    let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
+    let is_durable = scenario.durable.unwrap_or(is_durable_drawn || scenario.uses_default_settings());
     let share_members = first_share_member..first_share_member + workload.share_members;
     let store_choices =
         store.as_mut().map(|store| store.draw_faults(scenario, share_members)).unwrap_or_default();
@@ -272,9 +272,11 @@ fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWo
     let endpoints = scenario.nodes + client_count;
     let network = SimNetwork::new(rng.fork(), scenario.nodes, endpoints, plan.network);
     let trace = RunTrace::new(options.is_recording);
-    if Rng::new(scenario.seed ^ SHARE_RESET_RNG_STREAM).happens(500) {
+    let mut share_rng = Rng::new(scenario.seed ^ SHARE_RESET_RNG_STREAM);
+    if share_rng.happens(500) {
         oracle_state.share_starts.offset_reset = ShareOffsetReset::Latest;
     }
+    oracle_state.share_starts.drops_failed_records = share_rng.happens(250);
     let preemption_rng = Rng::new(scenario.seed ^ PREEMPTION_RNG_STREAM);
     let mut env = SimEnv::new(network, trace, oracle_state, scenario.nodes, rng.fork(), preemption_rng);
     let store_choices = store.as_mut().map(StorePlan::draw_settings).unwrap_or_default();

@@ -151,6 +151,10 @@ pub struct Scenario {
     /// forwarded requests. Only valid with `Simulator::Cluster`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_operator_faults: bool,
+    /// Whether even seeds leave `highwater.acks.durable` and `min.insync.replicas` at their defaults, unless
+    /// `durable` is set. Only valid with `Simulator::Direct` and `Simulator::Cluster`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_default_settings: bool,
     /// Whether a few seeds get spare nodes and a healing ending. Only `Simulator::Direct` uses this value.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_nodes: bool,
@@ -287,6 +291,7 @@ impl Default for Scenario {
             has_small_steps: false,
             has_edge_cases: false,
             has_operator_faults: false,
+            has_default_settings: false,
             has_lost_nodes: false,
             ending: None,
             has_mirror: false,
@@ -329,7 +334,15 @@ impl ScenarioError {
     }
 }
 
+/// The settings that a run with default settings omits from its nodes' files.
+pub const DEFAULT_SETTINGS: [&str; 2] = ["highwater.acks.durable", "min.insync.replicas"];
+
 impl Scenario {
+    /// Whether this seed omits the [`DEFAULT_SETTINGS`].
+    pub const fn uses_default_settings(&self) -> bool {
+        self.has_default_settings && self.durable.is_none() && self.seed.is_multiple_of(2)
+    }
+
     /// Returns the mixed scenario for `Simulator::Direct`: the default scenario plus transactions, a share
     /// group, group membership changes, leader moves and new partitions.
     pub fn mixed() -> Self {
@@ -353,6 +366,7 @@ impl Scenario {
     pub fn for_seed_sweep() -> Self {
         Self {
             has_ageing_faults: true,
+            has_default_settings: true,
             has_lost_nodes: true,
             has_random_settings: true,
             has_schemas: true,

@@ -137,6 +137,9 @@ impl NodeConfig {
                 }
             }
         }
+        if scenario.uses_default_settings() {
+            settings.retain(|name, _| !crate::shared::scenario::DEFAULT_SETTINGS.contains(&name.as_str()));
+        }
         let broker = MetadataImage::default().broker_config(broker_of(0), &settings);
         let mut session = session_config(&broker);
         if !scenario.has_random_settings {

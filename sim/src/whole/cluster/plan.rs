@@ -83,6 +83,8 @@ pub struct ClusterPlan {
     /// `has_acls`, they also give a group and a transactional id the name of a topic, and lose permissions that
     /// they are using.
     pub has_edge_cases: bool,
+    /// Whether even seeds leave durability and `min.insync.replicas` at their defaults, unless `durable` is set.
+    pub has_default_settings: bool,
     /// Whether the seed may end the run with a fault that exceeds the usual limits and may lose acknowledged
     /// data.
     pub has_disasters: bool,
@@ -161,6 +163,7 @@ impl ClusterPlan {
             has_low_disks: scenario.has_low_disks,
             has_small_steps: scenario.has_small_steps,
             has_edge_cases: scenario.has_edge_cases,
+            has_default_settings: scenario.has_default_settings,
             has_operator_faults: scenario.has_operator_faults,
             has_disasters: scenario.has_disasters,
             ending: scenario.ending,

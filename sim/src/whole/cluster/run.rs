@@ -85,7 +85,8 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     }
     let mut rng = Rng::new(plan.seed);
     let random_durability = rng.happens(300);
-    let is_durable = plan.durable.unwrap_or(random_durability);
+    let uses_defaults = plan.has_default_settings && plan.durable.is_none() && plan.seed.is_multiple_of(2);
+    let is_durable = plan.durable.unwrap_or(random_durability || uses_defaults);
     let random_nodes = *rng.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
     let nodes = plan.nodes.unwrap_or(random_nodes);
     let reset_permille = *rng.pick(&[0, 0, 2, 10]);
@@ -93,6 +94,9 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     let world = SimWorld::new(nodes, net, is_durable, plan.is_printing);
     *world_slot.lock() = Some(world.clone());
     let mut config = random_cluster_config(&mut rng, nodes, is_durable);
+    if uses_defaults {
+        config.retain(|name, _| !crate::shared::scenario::DEFAULT_SETTINGS.contains(&name.as_str()));
+    }
     // Without replicas or durable acks, a power loss can discard acknowledged records, and with them half a
     // transaction.
     plan.has_transactions &= plan.is_enabled(RunPart::Transactions) && (nodes >= 3 || is_durable);

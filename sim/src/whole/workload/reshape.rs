@@ -117,7 +117,10 @@ impl ReconfigurationOperator {
     /// `min.insync.replicas`. Picks all nodes if the cluster has fewer.
     fn random_replicas(&mut self) -> Vec<i32> {
         let mut nodes: Vec<i32> = (1..=self.node_count).collect();
-        let count = if self.client.rng.happens(700) { 3 } else { 2 };
+        // By default, a partition with two replicas commits with one, which the fault budget does not allow for.
+        let is_min_isr_unset =
+            super::acl_clients::is_enabled_on_nodes(&self.client.world, "min.insync.replicas") == Some(false);
+        let count = if self.client.rng.happens(700) || is_min_isr_unset { 3 } else { 2 };
         let mut chosen = Vec::new();
         while chosen.len() < count && !nodes.is_empty() {
             chosen.push(nodes.swap_remove(self.client.rng.below(nodes.len() as u64) as usize));
