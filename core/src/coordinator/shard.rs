@@ -777,20 +777,14 @@ fn split_into_batches(records: Vec<CoordinatorRecord>, bytes_max: usize) -> Vec<
     batches
 }
 
-/// Maps the error of a failed append to the error that clients receive, as Kafka does for all coordinator
-/// requests.
-fn map_append_error(error: ErrorCode) -> ErrorCode {
+/// Maps the error of a failed append to an error that all clients retry. The error goes to every request that
+/// waits, including those of other groups and producers, so it must not blame the request. A request that caused
+/// the failure, such as an offset commit of a fenced producer, is rejected with its own error on the retry.
+const fn map_append_error(error: ErrorCode) -> ErrorCode {
     match error {
-        ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::NotEnoughReplicas
-        | ErrorCode::NotEnoughReplicasAfterAppend
-        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError | ErrorCode::FencedLeaderEpoch => {
             ErrorCode::NotCoordinator
         }
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidFetchSize => {
-            ErrorCode::UnknownServerError
-        }
-        other => other,
+        _ => ErrorCode::CoordinatorNotAvailable,
     }
 }

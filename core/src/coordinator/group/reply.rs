@@ -1,4 +1,8 @@
 //! Builds the error form of each reply of the group coordinator, for rejected requests and failed appends.
+//!
+//! A temporary failure must reach a client as an error that it retries. The Java client and librdkafka retry
+//! `NOT_COORDINATOR` and `COORDINATOR_NOT_AVAILABLE` for every group request, and `COORDINATOR_LOAD_IN_PROGRESS`
+//! for most. This module replaces that last error for the others: Heartbeat, SyncGroup and early TxnOffsetCommit.
 
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -13,13 +17,17 @@ use super::share;
 use super::{GroupReply, GroupRequest};
 use crate::ids::Token;
 
+/// The first version of TxnOffsetCommit whose Java producers all retry `COORDINATOR_LOAD_IN_PROGRESS`
+/// (KAFKA-7296).
+const TXN_COMMIT_LOADING_VERSION: i16 = 2;
+
 impl GroupReply {
     /// Converts this reply into one that reports `error_code` for the same request. Used when the request's
     /// records were not committed. Replies that cannot carry an error are returned unchanged.
     pub(super) fn into_error(self, error_code: ErrorCode) -> Self {
         match self {
             Self::JoinGroup(_) => Self::JoinGroup(JoinGroupResponse { error_code, ..Default::default() }),
-            Self::SyncGroup(_) => Self::SyncGroup(SyncGroupResponse { error_code, ..Default::default() }),
+            Self::SyncGroup(_) => sync_rejection(error_code),
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse { error_code, ..Default::default() }),
             Self::LeaveGroup(_) => Self::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() }),
             Self::RestoreOffsets(_) => Self::RestoreOffsets(Err(error_code)),
@@ -72,18 +80,16 @@ impl GroupReply {
 /// classic Heartbeat succeeds instead while the coordinator is loading. Replies that cannot carry an error omit
 /// it.
 pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupReply {
+    let is_loading = error_code == ErrorCode::CoordinatorLoadInProgress;
     match request {
         GroupRequest::JoinGroup(_, request) => {
             let member_id = request.member_id;
             GroupReply::JoinGroup(JoinGroupResponse { error_code, member_id, ..Default::default() })
         }
-        GroupRequest::SyncGroup(..) => {
-            GroupReply::SyncGroup(SyncGroupResponse::default()).into_error(error_code)
-        }
+        GroupRequest::SyncGroup(..) => sync_rejection(error_code),
         GroupRequest::Heartbeat(..) => {
             // Like Kafka, return no error while the coordinator is loading, so that the member continues to
             // consume.
-            let is_loading = error_code == ErrorCode::CoordinatorLoadInProgress;
             let error_code = if is_loading { ErrorCode::None } else { error_code };
             GroupReply::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
         }
@@ -98,7 +104,9 @@ pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupRe
         GroupRequest::OffsetCommit(_, request) => {
             GroupReply::OffsetCommit(commit_error_response(&request, error_code))
         }
-        GroupRequest::TxnOffsetCommit(.., request) => {
+        GroupRequest::TxnOffsetCommit(_, version, request) => {
+            let is_unexpected = is_loading && version < TXN_COMMIT_LOADING_VERSION;
+            let error_code = if is_unexpected { ErrorCode::CoordinatorNotAvailable } else { error_code };
             GroupReply::TxnOffsetCommit(commit_error_response(&request, error_code))
         }
         GroupRequest::OffsetFetch(request) => {
@@ -155,9 +163,16 @@ pub(super) fn abandoned_replies(
         member_id: member_id.to_owned(),
         ..JoinGroupResponse::default()
     };
-    let sync_response = SyncGroupResponse { error_code: error, ..SyncGroupResponse::default() };
     let join = join.map(|token| (token, GroupReply::JoinGroup(join_response)));
-    join.into_iter().chain(sync.map(|token| (token, GroupReply::SyncGroup(sync_response))))
+    join.into_iter().chain(sync.map(|token| (token, sync_rejection(error))))
+}
+
+/// Builds the error reply to a SyncGroup request. `COORDINATOR_LOAD_IN_PROGRESS` would end a Java consumer. A
+/// load discards the unfinished rebalance, so the member receives `REBALANCE_IN_PROGRESS` instead, and rejoins.
+fn sync_rejection(error: ErrorCode) -> GroupReply {
+    let is_loading = error == ErrorCode::CoordinatorLoadInProgress;
+    let error_code = if is_loading { ErrorCode::RebalanceInProgress } else { error };
+    GroupReply::SyncGroup(SyncGroupResponse { error_code, ..Default::default() })
 }
 
 fn fail_commit_response(mut response: OffsetCommitResponse, error_code: ErrorCode) -> OffsetCommitResponse {

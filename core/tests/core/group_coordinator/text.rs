@@ -234,7 +234,7 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
         }
         "txn-commit" => {
             let producer = ProducerIdAndEpoch { id: ProducerId(1), epoch: ProducerEpoch(0) };
-            GroupRequest::TxnOffsetCommit(producer, 3, parse_offset_commit(args, group_id))
+            GroupRequest::TxnOffsetCommit(producer, args.number("v", 3), parse_offset_commit(args, group_id))
         }
         "rewind" => GroupRequest::RewindOffsets(vec![ResumedLog {
             partition: TopicPartition {

@@ -236,6 +236,7 @@ impl GroupPlanner<'_> {
         // see closed connections. Without this timeout, clients that give up and retry would fill the group
         // with dead members.
         self.arm_session_for(group, &member_id, self.config.new_member_join_timeout);
+        self.log_instance_owner(&join.request, &member_id);
         self.park_join(group, &member_id, join.token);
         let instance = match &join.request.group_instance_id {
             Some(instance_id) => format!(" with instance id {instance_id}"),
@@ -282,10 +283,31 @@ impl GroupPlanner<'_> {
             group.subscribed_topics = group.compute_subscribed_topics();
             return;
         }
+        self.log_instance_owner(&join.request, &new_id);
         self.park_join(group, &new_id, join.token);
         let instance_id = join.request.group_instance_id.as_deref().unwrap_or_default();
         let cause = join.cause(&format!("replaces {old_id} as instance {instance_id}"));
         self.rebalance_or_complete(group, &new_id, &cause);
+    }
+
+    /// Gives the instance id in `request` to `member_id` in the group's last logged generation, if another member
+    /// id has it there. A reload before the rebalance ends returns to that generation, and would otherwise fence
+    /// the new owner, which is fatal for a client.
+    fn log_instance_owner(&mut self, request: &JoinGroupRequest, member_id: &str) {
+        let instance_id = &request.group_instance_id;
+        let Some(logged) = instance_id.as_ref().and(self.durable.groups.get(&request.group_id)) else {
+            return;
+        };
+        let Some(index) = logged.members.iter().position(|member| member.group_instance_id == *instance_id)
+        else {
+            return;
+        };
+        let mut logged = logged.clone();
+        let old_id = std::mem::replace(&mut logged.members[index].member_id, member_id.to_owned());
+        if logged.leader == Some(old_id) {
+            logged.leader = Some(member_id.to_owned());
+        }
+        self.plan.append(records::group_record(&request.group_id, &logged));
     }
 
     /// Fails any waiting JoinGroup and SyncGroup requests of an instance id's previous owner with

@@ -266,7 +266,13 @@ impl GroupPlanner<'_> {
         let Some(member) = group.members.get_mut(member_id) else { return };
         if let Some(token) = member.parked_join.take() {
             group.joined_count -= 1;
-            self.plan.reply_now(token, GroupReply::JoinGroup(response));
+            let reply = GroupReply::JoinGroup(response);
+            // A static member must not learn a member id that the log may still lose: see `log_instance_owner`.
+            if member.group_instance_id.is_some() {
+                self.plan.reply_after_commit(token, reply);
+            } else {
+                self.plan.reply_now(token, reply);
+            }
         }
     }
 
