@@ -27,7 +27,7 @@ fn log(epochs: &[(i32, i64)], end: i64) -> LogSummary {
 impl ClusterHarness {
     /// Creates a partition on brokers 1, 2 and 3 that have all been fenced, with only broker 1 eligible.
     fn offline() -> Self {
-        let mut cluster = Self::new(3, &[]);
+        let mut cluster = Self::new(3, &[("min.insync.replicas", "1")]);
         cluster.harness.create_one(assigned("t", &[(0, &[1, 2, 3])]));
         cluster.fence(&[2, 3]);
         cluster.fence(&[1]);
