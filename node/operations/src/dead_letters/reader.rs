@@ -5,7 +5,6 @@ use super::offset_set::OffsetSet;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::PartitionName;
-use crate::words::note;
 use clap::Args;
 use highwater_client::{ClientError, ConsumedRecord, Topic};
 use highwater_core::batch::Header;
@@ -15,7 +14,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_input::{datetime, number};
 use highwater_protocol::ErrorCode;
-use highwater_records::reader::{GapCause, ReaderOptions, RecordReader, Scan, ScanEvent, partitions_of};
+use highwater_records::reader::{ReaderOptions, RecordReader, Scan, ScanEvent, partitions_of};
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -250,10 +249,6 @@ impl<'a> DeadLetterReader<'a> {
     pub async fn next(&mut self) -> Result<Option<Vec<DeadLetter>>, CliError> {
         let records = match self.scan.next().await? {
             Some(ScanEvent::Records(chunk)) => chunk.records,
-            Some(ScanEvent::Gap(gap)) if gap.cause == GapCause::Deleted => {
-                note(gap);
-                Vec::new()
-            }
             Some(ScanEvent::Gap(gap)) => return Err(CliError::new(gap).with_suffix("; repeat the command")),
             None => return Ok(None),
         };

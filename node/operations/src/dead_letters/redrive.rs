@@ -59,9 +59,9 @@ pub struct RedriveSummary {
     /// Duplicate dead letters, whose record was redriven through another dead letter.
     repeated: u64,
     /// Records that have reached the redrive limit.
-    given_up: u64,
+    pub given_up: u64,
     /// Dead letters without a copy of the record: the group has `errors.deadletterqueue.copy.record.enable=false`.
-    empty: u64,
+    pub empty: u64,
     /// The number of redriven records by source partition.
     pub partitions: SortedMap<String, u64>,
     /// The failures, grouped by source partition and reason.

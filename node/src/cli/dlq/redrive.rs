@@ -29,13 +29,16 @@ Examples:
 pub(in crate::cli) struct RedriveArgs {
     #[command(flatten)]
     redrive: Redrive,
+    /// Succeed even if records stay because they have reached --redrives-max or have no copy of the original
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
 
 /// Redrives the selected dead letters.
 pub(in crate::cli) fn run(args: &RedriveArgs, output: Output) -> Result<(), CliError> {
-    let RedriveArgs { redrive, connect } = args;
+    let RedriveArgs { redrive, allow_partial, connect } = args;
     connect.run(|cluster| async move {
         let bar = progress(None, "{spinner} {human_pos} records back, {per_sec}");
         let summary = redrive.run(&cluster, Some(bar)).await?;
@@ -44,7 +47,8 @@ pub(in crate::cli) fn run(args: &RedriveArgs, output: Output) -> Result<(), CliE
         }
         output.print(&summary, |summary| summary.text(redrive))?;
         match summary.failed.is_empty() {
-            true => Ok(()),
+            true if summary.given_up + summary.empty == 0 || *allow_partial => Ok(()),
+            true => Err(CliError::new("some dead-letter records stay; --allow-partial accepts that")),
             false => Err(CliError::new("some dead-letter records did not go back").mark_reported()),
         }
     })
