@@ -113,11 +113,11 @@ impl ShareClaimOutcome {
 /// Returns the start offset for a share group that has never read the partition (`share.auto.offset.reset`).
 /// `list_offset` resolves a ListOffsets timestamp to an offset.
 pub fn share_start_offset(
-    config: &ShareGroupConfig,
+    reset: ShareOffsetReset,
     Timestamp(now): Timestamp,
     list_offset: impl Fn(i64) -> Result<Offset, ErrorCode>,
 ) -> Result<Offset, ErrorCode> {
-    match config.offset_reset {
+    match reset {
         ShareOffsetReset::Earliest => list_offset(EARLIEST),
         ShareOffsetReset::Latest => list_offset(LATEST),
         ShareOffsetReset::ByDuration(duration) => {
@@ -588,7 +588,8 @@ fn to_share_settings(config: &ShareGroupConfig) -> ShareSettings {
         locks_max: config.locks_max,
         can_renew: config.can_renew,
         retry_backoff: config.retries,
-        has_dead_letters: config.dead_letter_topic.is_some(),
+        failure_delay_min: config.failure_delay_min,
+        has_dead_letters: config.has_dead_letters(),
         dead_letters_max: config.dead_letter_rate_max,
         store_timeout: config.write_timeout,
     }

@@ -5,7 +5,7 @@ use super::GROUP;
 use super::broker::BrokerSettingsReader;
 use super::layers::{ConfigLayers, ConfigMap};
 use super::value::{parse_boolean, parse_long};
-use crate::share::RetryBackoff;
+use crate::share::{RetryBackoff, default_dead_letter_topic};
 use std::time::Duration;
 
 /// The effective settings of a share group.
@@ -16,7 +16,8 @@ pub struct ShareGroupConfig {
     /// `share.session.timeout.ms`: the time without a heartbeat after which the coordinator removes a member.
     pub session_timeout: Duration,
     /// `share.auto.offset.reset`: where the group starts to read a partition for which it has no state.
-    pub offset_reset: ShareOffsetReset,
+    /// `None` if it is unset, which leaves the choice to the first member.
+    pub offset_reset: Option<ShareOffsetReset>,
     /// Whether `share.isolation.level` is `read_committed`, so that the group receives no records of open or
     /// aborted transactions.
     pub is_read_committed: bool,
@@ -32,9 +33,14 @@ pub struct ShareGroupConfig {
     /// The backoff between deliveries of a failed record: `highwater.retry.delay.ms`,
     /// `highwater.retry.delay.factor` and `highwater.retry.delay.max.ms`.
     pub retries: RetryBackoff,
-    /// `errors.deadletterqueue.topic.name`: the group's dead-letter topic; `None` if the group has no
-    /// dead-letter queue.
+    /// The lower limit of the first backoff after a failure that a member reports with a reason. Zero if
+    /// `highwater.retry.delay.ms` is set.
+    pub failure_delay_min: Duration,
+    /// `errors.deadletterqueue.topic.name`: `None` if it is unset, and empty if the group has opted out. See
+    /// [`ShareGroupConfig::dead_letter_topic_for`].
     pub dead_letter_topic: Option<String>,
+    /// The broker setting `errors.deadletterqueue.topic.name.prefix`.
+    pub dead_letter_prefix: String,
     /// `errors.deadletterqueue.copy.record.enable`: whether a record in the dead-letter topic contains a copy
     /// of the failed record instead of only a reference to it.
     pub should_copy_record: bool,
@@ -125,30 +131,45 @@ impl ShareGroupConfig {
         let number =
             |name: &str| parse_long(&text(name)).expect("values and defaults are validated as numbers");
         let millis = |name: &str| Duration::from_millis(u64::try_from(number(name)).unwrap_or(0));
+        let explicit = |name: &str| overrides.contains_key(name).then(|| text(name));
+        let delay = text("highwater.retry.delay.ms").parse().ok().map(Duration::from_millis);
+        let broker = BrokerSettingsReader::new(layers);
         Self {
             heartbeat_interval_ms: i32::try_from(number("share.heartbeat.interval.ms")).unwrap_or(i32::MAX),
             session_timeout: millis("share.session.timeout.ms"),
-            offset_reset: ShareOffsetReset::parse(&text("share.auto.offset.reset")),
+            offset_reset: explicit("share.auto.offset.reset").as_deref().map(ShareOffsetReset::parse),
             is_read_committed: text("share.isolation.level") == "read_committed",
             lock_duration: millis("share.record.lock.duration.ms"),
             deliveries_max: u16::try_from(number("share.delivery.count.limit")).unwrap_or(u16::MAX),
             locks_max: usize::try_from(number("share.partition.max.record.locks")).unwrap_or(0),
             can_renew: parse_boolean(&text("share.renew.acknowledge.enable")).unwrap_or(true),
             retries: RetryBackoff {
-                initial: millis("highwater.retry.delay.ms"),
+                initial: delay.unwrap_or_default(),
                 factor_percent: parse_factor_percent(&text("highwater.retry.delay.factor")),
                 max: millis("highwater.retry.delay.max.ms"),
             },
-            dead_letter_topic: Some(text("errors.deadletterqueue.topic.name"))
-                .filter(|name| !name.is_empty()),
+            failure_delay_min: delay.map_or(RetryBackoff::AFTER_FAILURE.initial, |_| Duration::ZERO),
+            dead_letter_topic: explicit("errors.deadletterqueue.topic.name"),
+            dead_letter_prefix: broker.text("errors.deadletterqueue.topic.name.prefix").unwrap_or_default(),
             should_copy_record: parse_boolean(&text("errors.deadletterqueue.copy.record.enable"))
                 .unwrap_or(true),
             dead_letter_rate_max: usize::try_from(number("highwater.deadletterqueue.rate.max")).unwrap_or(0),
             write_timeout: {
-                let limits = ShareLimits::resolve(&BrokerSettingsReader::new(layers));
+                let limits = ShareLimits::resolve(&broker);
                 Duration::from_millis(u64::try_from(limits.write_timeout_ms).unwrap_or(0))
             },
         }
+    }
+
+    /// Whether the group writes dead letters, which it does unless it has opted out.
+    pub fn has_dead_letters(&self) -> bool {
+        self.dead_letter_topic.as_deref() != Some("")
+    }
+
+    /// Returns the topic for the dead letters of the topic `source`. The name is empty if the group has opted out.
+    pub fn dead_letter_topic_for(&self, group_id: &str, source: &str) -> String {
+        let default = || default_dead_letter_topic(&self.dead_letter_prefix, group_id, source);
+        self.dead_letter_topic.clone().unwrap_or_else(default)
     }
 }
 
@@ -205,16 +226,38 @@ mod tests {
         let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &static_config };
         let broker_defaults = ShareGroupConfig::resolve(&layers, &empty);
         assert_eq!(broker_defaults.lock_duration, Duration::from_secs(20));
-        assert_eq!(
-            (broker_defaults.deliveries_max, broker_defaults.offset_reset),
-            (5, ShareOffsetReset::Latest)
-        );
+        assert_eq!((broker_defaults.deliveries_max, broker_defaults.offset_reset), (5, None));
         let overridden = map(&[
             ("share.record.lock.duration.ms", "15000"),
             ("share.auto.offset.reset", "by_duration:P1DT1H30M0.5S"),
         ]);
         let overridden = ShareGroupConfig::resolve(&layers, &overridden);
         assert_eq!(overridden.lock_duration, Duration::from_secs(15));
-        assert_eq!(overridden.offset_reset, ShareOffsetReset::ByDuration(Duration::from_millis(91_800_500)));
+        assert_eq!(
+            overridden.offset_reset,
+            Some(ShareOffsetReset::ByDuration(Duration::from_millis(91_800_500)))
+        );
+    }
+
+    #[test]
+    fn explicit_settings_replace_the_safe_defaults() {
+        let setting = |name: &str, value: &str| ConfigMap::from_iter([(name.to_owned(), value.to_owned())]);
+        let (empty, prefix) =
+            (ConfigMap::new(), setting("errors.deadletterqueue.topic.name.prefix", "dead."));
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &prefix };
+        let with = |name, value| ShareGroupConfig::resolve(&layers, &setting(name, value));
+        let default = ShareGroupConfig::resolve(&layers, &empty);
+        assert!(default.has_dead_letters() && default.is_read_committed);
+        assert_eq!(default.dead_letter_topic_for("g", "t"), "dead.g--from.t");
+        assert_eq!(
+            (default.retries.initial, default.failure_delay_min),
+            (Duration::ZERO, Duration::from_secs(1))
+        );
+        assert_eq!(with("highwater.retry.delay.ms", "0").failure_delay_min, Duration::ZERO);
+        assert_eq!(
+            with("errors.deadletterqueue.topic.name", "dead.x").dead_letter_topic_for("g", "t"),
+            "dead.x"
+        );
+        assert!(!with("errors.deadletterqueue.topic.name", " ").has_dead_letters());
     }
 }

@@ -1,9 +1,10 @@
 //! Authorizes operations against the cluster's ACLs, with the semantics of Kafka's StandardAuthorizer
-//! (KIP-801).
+//! (KIP-801). One rule is an addition: a default dead-letter topic is never more accessible than its source.
 
 use super::{Acl, AclFilter, NODE, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD};
 use crate::config::{ConfigMap, parse_boolean};
 use crate::metadata::CowMap;
+use crate::share::dead_letter_sources;
 use crate::sorted::SortedMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -112,6 +113,8 @@ pub enum AclDecision<'a> {
     Unprotected,
     /// Denied because no ACL allows the operation.
     NotAllowed,
+    /// Denied because the resource is a default dead-letter topic, and the operation is not allowed on its source.
+    SourceNotAllowed,
 }
 
 impl AclDecision<'_> {
@@ -120,7 +123,7 @@ impl AclDecision<'_> {
         match self {
             Self::SuperUser | Self::Unprotected => true,
             Self::Rule(acl) => acl.permission == Permission::Allow,
-            Self::NotAllowed => false,
+            Self::NotAllowed | Self::SourceNotAllowed => false,
         }
     }
 }
@@ -134,6 +137,9 @@ impl fmt::Display for AclDecision<'_> {
                 f.write_str("no rule names the resource, and allow.everyone.if.no.acl.found is true")
             }
             Self::NotAllowed => f.write_str("no rule allows it"),
+            Self::SourceNotAllowed => {
+                f.write_str("a dead-letter topic needs the same permission on its source topic")
+            }
         }
     }
 }
@@ -184,6 +190,9 @@ impl Authorizer {
 
     /// Decides whether `subject` may perform `operation` on `resource`. Super users are always allowed. For
     /// other principals, a deny rule takes precedence over all allow rules.
+    ///
+    /// An operation on a default dead-letter topic must also be allowed on its source. This covers writes too,
+    /// because a redrive copies the topic's records to the source.
     pub fn decide<'a>(
         &self,
         acls: &'a Acls,
@@ -194,7 +203,7 @@ impl Authorizer {
         if self.is_super_user(subject.principal) {
             return AclDecision::SuperUser;
         }
-        match acls
+        let by_rules = |resource: Resource<'_>| match acls
             .for_resource(resource)
             .filter(|acl| subject.matches(acl, operation))
             .min_by_key(|acl| acl.permission)
@@ -204,7 +213,12 @@ impl Authorizer {
                 AclDecision::Unprotected
             }
             None => AclDecision::NotAllowed,
+        };
+        let is_closed = |source: &str| source.is_empty() || !by_rules(Resource::topic(source)).is_allowed();
+        if resource.0 == ResourceType::Topic && dead_letter_sources(resource.1).any(is_closed) {
+            return AclDecision::SourceNotAllowed;
         }
+        by_rules(resource)
     }
 
     /// Whether `subject` may write to at least one possible topic. If so, an idempotent producer needs no

@@ -140,7 +140,10 @@ impl SharePartition {
     ) {
         let state = match kind {
             AcknowledgementKind::Gap | AcknowledgementKind::Accept => RecordState::Done,
-            AcknowledgementKind::Release => self.state_after_release(now, &run),
+            AcknowledgementKind::Release => {
+                let delay_min = reason.map(|_| self.settings.failure_delay_min);
+                self.state_after_release(now, &run, delay_min.unwrap_or_default())
+            }
             AcknowledgementKind::Return => {
                 let uncounted =
                     |run: &RecordRun| RecordRun { deliveries: run.deliveries.saturating_sub(1), ..*run };

@@ -13,13 +13,14 @@
 //!                                         └──> WriteDeadLetters ··· DeadLettersWritten ──> Store
 //! ```
 //!
-//! The dead-letter branch applies only if the group has a dead-letter topic.
+//! The dead-letter branch applies unless the group has opted out of its dead-letter topic.
 
 mod acknowledge;
 mod acquire;
 mod backlog;
 mod circuit_breaker;
 mod dead_letter;
+mod default_topic;
 mod partition;
 mod reason;
 mod runs;
@@ -34,6 +35,8 @@ pub use backlog::{BacklogOffsets, PartitionBacklog};
 pub use dead_letter::{
     DeadLetterOrigin, FailedRecord, REDRIVES_GROUP, dead_letter_headers, parse_origin, redrive_headers,
 };
+pub(crate) use default_topic::dead_letter_sources;
+pub use default_topic::{dead_letter_label, dead_letter_owner, default_dead_letter_topic};
 pub use partition::{
     DeadLetterRequest, RetryBackoff, SharePartition, SharePartitionEffect, SharePartitionInput, ShareSettings,
 };

@@ -34,6 +34,9 @@ pub struct ShareSettings {
     pub can_renew: bool,
     /// The backoff between delivery attempts of a record.
     pub retry_backoff: RetryBackoff,
+    /// The lower limit of the first backoff for a record that a member releases with a failure reason. Kafka's
+    /// clients cannot send a reason, so it does not apply to them.
+    pub failure_delay_min: Duration,
     /// Whether the group writes a dead letter for each record that it gives up.
     pub has_dead_letters: bool,
     /// The number of dead letters per minute in one partition at which the circuit breaker pauses that
@@ -51,6 +54,7 @@ impl Default for ShareSettings {
             locks_max: 2000,
             can_renew: true,
             retry_backoff: RetryBackoff::default(),
+            failure_delay_min: Duration::ZERO,
             has_dead_letters: false,
             dead_letters_max: 0,
             store_timeout: Duration::from_secs(5),
@@ -73,11 +77,15 @@ pub struct RetryBackoff {
 impl Default for RetryBackoff {
     /// No backoff, as in Kafka.
     fn default() -> Self {
-        Self { initial: Duration::ZERO, factor_percent: 200, max: Duration::from_secs(3600) }
+        Self { initial: Duration::ZERO, ..Self::AFTER_FAILURE }
     }
 }
 
 impl RetryBackoff {
+    /// The backoff after a failure with a reason, in a group without retry settings.
+    pub const AFTER_FAILURE: Self =
+        Self { initial: Duration::from_secs(1), factor_percent: 200, max: Duration::from_secs(3600) };
+
     /// Returns the backoff for a record that has been delivered `deliveries` times.
     pub fn delay(&self, deliveries: u16) -> Duration {
         let mut delay = self.initial;
@@ -311,13 +319,13 @@ impl SharePartition {
     }
 
     /// Returns the next state of a released record: available after its backoff, or given up if it has reached
-    /// the delivery limit.
-    pub(super) fn state_after_release(&self, now: Now, run: &RecordRun) -> RecordState {
+    /// the delivery limit. The backoff starts with at least `delay_min`.
+    pub(super) fn state_after_release(&self, now: Now, run: &RecordRun, delay_min: Duration) -> RecordState {
+        let mut backoff = self.settings.retry_backoff;
+        backoff.initial = backoff.initial.max(delay_min);
         match run.deliveries >= self.settings.deliveries_max {
             true => self.state_after_giving_up(DeadLetterCause::DeliveryLimitReached),
-            false => {
-                RecordState::Available { from: now.mono + self.settings.retry_backoff.delay(run.deliveries) }
-            }
+            false => RecordState::Available { from: now.mono + backoff.delay(run.deliveries) },
         }
     }
 
@@ -359,7 +367,7 @@ impl SharePartition {
                 self.runs.update(first, run.last, |run| RecordRun { deliveries: run.deliveries - 1, ..*run }),
                 ()
             );
-            let state = self.state_after_release(now, &run);
+            let state = self.state_after_release(now, &run, Duration::ZERO);
             self.transition(first, run.last, |_| state);
         }
     }

@@ -39,6 +39,37 @@ fn allows(rules: &[Acl], operation: Operation) -> bool {
     Authorizer::default().decide(&acls_from(rules), ADA, operation, Resource::topic("orders")).is_allowed()
 }
 
+#[test]
+fn a_default_dead_letter_topic_is_never_more_accessible_than_its_source() {
+    const LETTERS: &str = "dlq.billing--from.orders";
+    const LETTERS_OF_LETTERS: &str = "dlq.repair--from.dlq.billing--from.orders";
+    const LETTERS_OF_LONG_NAME: &str = "dlq.billing--from.";
+    let settings =
+        [("authorizer.class.name", "StandardAuthorizer"), ("allow.everyone.if.no.acl.found", "true")];
+    let settings: ConfigMap = settings.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+    let (closed, open) = (Authorizer::default(), Authorizer::from_config(&settings).expect("an authorizer"));
+    let everything = rule(Allow, All, Literal, WILDCARD);
+    let all_letters = rule(Allow, All, Prefixed, "dlq.");
+    let source = rule(Allow, Read, Literal, "orders");
+    let source_of_bob = Acl { principal: "User:bob".to_owned(), ..source.clone() };
+    let cases = [
+        (&closed, vec![all_letters.clone(), source.clone()], Read, true),
+        (&closed, vec![all_letters.clone(), source.clone()], Write, false),
+        (&closed, vec![all_letters], Read, false),
+        (&closed, vec![source], Read, false),
+        (&closed, vec![everything.clone()], Read, true),
+        (&closed, vec![everything, rule(Deny, Read, Prefixed, "ord")], Read, false),
+        (&open, vec![], Read, true),
+        (&open, vec![source_of_bob], Read, false),
+    ];
+    for (authorizer, rules, operation, expected) in cases {
+        let acls = acls_from(&rules);
+        let allows = |name| authorizer.decide(&acls, ADA, operation, Resource::topic(name)).is_allowed();
+        let allowed = [LETTERS, LETTERS_OF_LETTERS, LETTERS_OF_LONG_NAME].map(allows);
+        assert_eq!(allowed, [expected, expected, false], "{operation:?} with {rules:?}");
+    }
+}
+
 fn controller(level: i16) -> Controller {
     Controller::new(
         MetadataImage::default().replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level }]),

@@ -520,6 +520,31 @@ fn a_released_record_backs_off_without_blocking_later_records() {
 }
 
 #[test]
+fn only_a_release_with_a_reason_backs_off_by_default() {
+    let failure_delay_min = Duration::from_secs(1);
+    let mut harness = SharePartitionHarness::new(ShareSettings { failure_delay_min, ..settings() });
+    harness.log_end = 10;
+    assert_eq!(harness.acquire(A), [(0, 9, 1)]);
+    harness.acknowledge(A, 0, 4, &[AcknowledgementKind::Release]);
+    let reason = Some(Arc::new(FailureReason::new(Some(75), "")));
+    let failure = Acknowledgement {
+        first: Offset(5),
+        last: Offset(9),
+        kinds: vec![AcknowledgementKind::Release],
+        reason,
+    };
+    harness.token += 1;
+    let token = Token(harness.token);
+    harness.input(SharePartitionInput::Acknowledge { token, holder: A, acknowledgements: vec![failure] });
+    harness.complete_writes();
+    assert_eq!(harness.acquire(A), [(0, 4, 2)]);
+    harness.advance(Duration::from_millis(999));
+    assert_eq!(harness.acquire(A), []);
+    harness.advance(Duration::from_millis(1));
+    assert_eq!(harness.acquire(A), [(5, 9, 2)]);
+}
+
+#[test]
 fn stats_report_locked_records_and_delivery_counts() {
     let retry_backoff = RetryBackoff { initial: Duration::from_secs(4), ..RetryBackoff::default() };
     let mut harness =

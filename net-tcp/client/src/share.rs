@@ -119,6 +119,7 @@ pub struct ShareConsumer {
 
 #[derive(Debug)]
 enum ShareCommand {
+    PreferEarliest,
     RequestRecords(u64),
     Acknowledge(Delivery, AcknowledgeType),
     Fail(Delivery, AcknowledgeType, FailureReason),
@@ -140,6 +141,14 @@ impl ShareConsumer {
         driver.spawn(queue);
         let (buffered, unacknowledged) = (VecDeque::new(), SortedMap::new());
         Self { options, commands, record_receiver, buffered, returned: 0, unacknowledged }
+    }
+
+    /// Makes a new group start with the oldest records, unless the group has a `share.auto.offset.reset`. Call it
+    /// before the first poll. Apache Kafka ignores the preference.
+    #[doc(hidden)]
+    pub fn prefer_earliest(&self) {
+        // If the driver has failed, the next poll reports the error.
+        let _ = self.send_command(ShareCommand::PreferEarliest);
     }
 
     /// Returns the next records, at most [`ShareOptions::records_max`]. The result may be empty.
@@ -201,7 +210,8 @@ impl ShareConsumer {
 
     /// Like [`ShareConsumer::acknowledge`], but also sends the reason why processing the record failed. If the
     /// broker then stops redelivering the record and writes it to a dead-letter topic, that copy includes the
-    /// reason. Apache Kafka ignores the reason.
+    /// reason. A record that is released with a reason backs off, starting with one second, unless the group sets
+    /// `highwater.retry.delay.ms`. Apache Kafka ignores the reason.
     pub fn acknowledge_failed(
         &mut self,
         record: &SharedRecord,
@@ -295,6 +305,7 @@ struct ShareDriver {
     input_sender: mpsc::UnboundedSender<InputResult>,
     input_receiver: mpsc::UnboundedReceiver<InputResult>,
     is_finished: bool,
+    prefers_earliest: bool,
 }
 
 impl ShareDriver {
@@ -332,6 +343,7 @@ impl ShareDriver {
             input_sender,
             input_receiver,
             is_finished: false,
+            prefers_earliest: false,
         }
     }
 
@@ -392,6 +404,7 @@ impl ShareDriver {
 
     fn handle_command(&mut self, command: ShareCommand) {
         match command {
+            ShareCommand::PreferEarliest => self.prefers_earliest = true,
             ShareCommand::RequestRecords(records) => self.handle_input(ShareMemberInput::Demand(records)),
             ShareCommand::Acknowledge(delivery, kind) => {
                 self.handle_input(ShareMemberInput::Acknowledge(delivery, kind));
@@ -426,7 +439,8 @@ impl ShareDriver {
                     );
                 }
                 ShareMemberEffect::FindLeaders => self.find_leaders(),
-                ShareMemberEffect::Fetch(broker, request) => {
+                ShareMemberEffect::Fetch(broker, mut request) => {
+                    request.prefers_earliest = self.prefers_earliest;
                     self.send_to(broker, ShareRequest::Fetch(request));
                 }
                 ShareMemberEffect::Acknowledge(broker, request) => {

@@ -26,6 +26,10 @@ pub struct ShareFetchRequest {
     pub is_renew_ack: bool,
     pub topics: Vec<ShareFetchRequestFetchTopic>,
     pub forgotten_topics_data: Vec<ShareFetchRequestForgottenTopic>,
+    /// Highwater extension: whether a group without `share.auto.offset.reset` starts at the earliest offset of a
+    /// partition that it has never read. Kafka ignores it.
+    #[kafka(tag = 10000, tagged = "0+")]
+    pub prefers_earliest: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Message)]

@@ -313,6 +313,7 @@ impl ClientShareSession {
             is_renew_ack: false,
             topics: self.fetch_topics(&acknowledgements),
             forgotten_topics_data: self.forgotten_topics(),
+            ..ShareFetchRequest::default()
         };
         self.partitions_at_broker.clone_from(&self.partitions);
         self.start_request(InFlightShareRequest { records_max, acknowledgements, is_closing: false });

@@ -19,9 +19,9 @@ definitions! {
     "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a dead-letter record of a share group holds a copy of the original record's key, value \
          and headers. If false, the dead-letter record contains only a reference to the original.";
-    "errors.deadletterqueue.topic.name", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Dead-letter topic, which receives the records that a share group has given up delivering. If the \
-         value is empty, the group drops those records.";
+    "errors.deadletterqueue.topic.name", String, None, ValidValues::Any, Medium, ClusterWide, Implemented,
+        "Dead-letter topic, which receives the records that a share group has given up delivering. If \
+         unset, each source topic gets one, named dlq.GROUP--from.TOPIC. If empty, the group drops those records.";
     "highwater.deadletterqueue.rate.max", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum number of dead-letter records per minute from one partition. When a partition reaches \
          this rate, the share group stops receiving records from that partition for a minute. Without a \
@@ -32,21 +32,23 @@ definitions! {
          deliver a record. The factor must be at least 1.";
     "highwater.retry.delay.max.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum delay between two attempts to deliver the same record to a share group, in milliseconds.";
-    "highwater.retry.delay.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
+    "highwater.retry.delay.ms", Long, None, ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that a share group waits before it redelivers a record whose first delivery failed. \
-         Other records are delivered during the delay. With 0, the record is redelivered immediately.";
+         Other records are delivered during the delay. If unset, the delay is one second for \
+         `highwater work`, and 0 for Kafka's clients.";
     "share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Minimum time, in milliseconds, between successive assignments of partitions in a share group.";
     "share.assignor.offload.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Accepted,
         "Whether Kafka computes the assignments of this share group on a background thread.";
     "share.auto.offset.reset", String, Some("latest"), ValidValues::OffsetReset, Medium, ClusterWide, Implemented,
         "Where a new share group begins to read: 'earliest', 'latest', or 'by_duration:' followed by a \
-         duration. For example, by_duration:PT1H starts with the records from one hour ago.";
+         duration. For example, by_duration:PT1H starts with the records from one hour ago. If unset, \
+         `highwater work` uses 'earliest'.";
     "share.delivery.count.limit", Int, Some("5"), ValidValues::AtLeast(2), Medium, ClusterWide, Implemented,
         "Maximum number of delivery attempts for a record in a share group.";
     "share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Heartbeat interval, in milliseconds, for the members of a share group.";
-    "share.isolation.level", String, Some("read_uncommitted"),
+    "share.isolation.level", String, Some("read_committed"),
         ValidValues::OneOf(&["read_committed", "read_uncommitted"]), Medium, ClusterWide, Implemented,
         "Whether a share group sees the records of open and aborted transactions. With 'read_committed', \
          it does not.";

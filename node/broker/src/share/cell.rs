@@ -20,7 +20,7 @@ use crate::runtime::traffic::TopicTraffic;
 use highwater_core::cell::{
     self, ShareCellStatus, ShareClaimOutcome, ShareTask, share_isolation, share_start_offset,
 };
-use highwater_core::config::ShareGroupConfig;
+use highwater_core::config::{ShareGroupConfig, ShareOffsetReset};
 use highwater_core::coordinator::share_state::{PersistedShareState, ShareKey, ShareStateReply};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{LeaderEpoch, Offset};
@@ -55,6 +55,8 @@ pub(crate) struct ShareCell {
     state_client: Arc<ShareStateClient>,
     shell: Arc<PartitionShell>,
     cell: CellLock<ShareCellState>,
+    /// Where the first member wants a new group to start, if the group's settings leave that open.
+    default_reset: ShareOffsetReset,
     /// The unfinished search by timestamp for a new group's start offset: the time at which the search began,
     /// and its progress. `Some` only while the search waits for the object store, so that the retry searches
     /// for the same timestamp.
@@ -95,6 +97,7 @@ impl ShareCell {
         partition: Arc<Partition>,
         shares: &ShareService,
         config: Arc<ShareGroupConfig>,
+        default_reset: ShareOffsetReset,
     ) -> Arc<Self> {
         let state = ShareCellState::new(key.clone(), leader_epoch, config);
         Arc::new_cyclic(|me| Self {
@@ -106,6 +109,7 @@ impl ShareCell {
             state_client: shares.state_client.clone(),
             shell: shares.shell.clone(),
             cell: CellLock::nonessential(state),
+            default_reset,
             start_offset_search: Mutex::default(),
         })
     }
@@ -194,7 +198,7 @@ impl ShareCell {
         let pending_search = self.start_offset_search.lock().take();
         let (now, search) =
             pending_search.unwrap_or_else(|| (self.shell.clock.now().wall, TimeSearch::default()));
-        share_start_offset(&config, now, |timestamp| {
+        share_start_offset(config.offset_reset.unwrap_or(self.default_reset), now, |timestamp| {
             let isolation = share_isolation(&config);
             let mut search = search;
             match self.partition.list_offset(timestamp, isolation, Some(self.leader_epoch), &mut search) {

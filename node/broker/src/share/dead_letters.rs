@@ -148,8 +148,20 @@ pub(super) fn write(
     requests: &[DeadLetterRequest],
     on_result: impl FnOnce(Result<DeadLetterWriteOutcome, DeadLetterError>) + Send + 'static,
 ) {
+    if !config.has_dead_letters() {
+        // The group has opted out since it gave these records up.
+        let (requests, remaining) = (requests.to_vec(), Vec::new());
+        return on_result(Ok(DeadLetterWriteOutcome {
+            requests,
+            count: 0,
+            skipped: 0,
+            result: Ok(()),
+            remaining,
+        }));
+    }
+    let topic = config.dead_letter_topic_for(&source.key.group_id, source.partition.topic());
     let PreparedDeadLetters { target, leader, batch, is_missing_keys, requests, count, skipped, remaining } =
-        match prepare(shares, source, config, requests) {
+        match prepare(shares, source, config, topic.clone(), requests) {
             Err(reason) => return on_result(Err(reason)),
             Ok(prepared) => prepared,
         };
@@ -157,7 +169,6 @@ pub(super) fn write(
         // All requested records have been deleted from the log or need no dead letter.
         return on_result(Ok(DeadLetterWriteOutcome { requests, count, skipped, result: Ok(()), remaining }));
     };
-    let topic = config.dead_letter_topic.clone().unwrap_or_default();
     if is_missing_keys {
         let result = Err(DeadLetterError::NoKey { topic, should_copy_record: config.should_copy_record });
         return on_result(Ok(DeadLetterWriteOutcome { requests, count, skipped, result, remaining }));
@@ -198,9 +209,9 @@ fn prepare(
     shares: &ShareService,
     source: &DeadLetterSource<'_>,
     config: &ShareGroupConfig,
+    name: String,
     requests: &[DeadLetterRequest],
 ) -> Result<PreparedDeadLetters, DeadLetterError> {
-    let name = config.dead_letter_topic.clone().unwrap_or_default();
     let image = shares.view.image();
     let Some(topic) = image.topic(&name) else {
         if !shares.view.broker_config().share.auto_create_dead_letter_topics {
@@ -493,13 +504,16 @@ fn create_topic(shares: &ShareService, name: &str, source: &Partition) {
     // Match the source's replication factor, so that a dead letter survives the same failures as its record.
     let image = shares.view.image();
     let replicas = image.partition(source.id()).map_or(1, PartitionState::replication_factor);
+    // A factor that nobody has chosen grows with the cluster, so leave it open for the dead-letter topic too.
+    let is_default = image.healing().has_default_factor(source.id().topic_id);
     shares.topic_creator.create_topic(
         name,
-        cap_replication_factor(&image, replicas),
+        if is_default { -1 } else { cap_replication_factor(&image, replicas) },
         &[
             ("errors.deadletterqueue.group.enable", "true"),
             // Retain dead letters indefinitely, so that they are still there when an operator reads them.
             ("retention.ms", "-1"),
+            ("cleanup.policy", "delete"),
             ("max.message.bytes", &message_bytes_max.to_string()),
         ],
     );

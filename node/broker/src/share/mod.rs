@@ -22,7 +22,7 @@ use crate::partition::PartitionShell;
 use crate::replicas::OffsetRewinder;
 use crate::runtime::counters::NodeCounters;
 use crate::view::NodeView;
-use highwater_core::config::ShareGroupConfig;
+use highwater_core::config::{ShareGroupConfig, ShareOffsetReset};
 use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::ids::TopicPartition;
 use highwater_core::planted;
@@ -168,10 +168,13 @@ impl ShareService {
     /// Returns the [`ShareCell`] that delivers `partition` to a share group. If none is valid in the current
     /// leader epoch, creates one, which loads the group's state from the share coordinator. Fails if the
     /// partition is unknown or this broker does not lead it.
+    ///
+    /// A group that has never read the partition and has no `share.auto.offset.reset` starts at `default_reset`.
     pub(crate) fn cell(
         &self,
         group_id: &str,
         partition: TopicPartition,
+        default_reset: ShareOffsetReset,
     ) -> Result<Arc<ShareCell>, ErrorCode> {
         let image = self.view.image();
         let topic = TopicRef::Id(Uuid(partition.topic_id.0));
@@ -194,7 +197,8 @@ impl ShareService {
         let config = self.view.share_group_config(group_id);
         let lock_duration = planted!(ShareLockAsConfigured, config.lock_duration / 2, config.lock_duration);
         let config = Arc::new(ShareGroupConfig { lock_duration, ..config });
-        let cell = ShareCell::new(key.clone(), state.leader_epoch, led_partition, self, config);
+        let cell =
+            ShareCell::new(key.clone(), state.leader_epoch, led_partition, self, config, default_reset);
         let previous = self.inner.lock().cells.insert(key, cell.clone());
         if let Some(previous) = previous {
             previous.close(ErrorCode::NotLeaderOrFollower);

@@ -23,13 +23,16 @@ pub struct ShareGroupDetails {
     /// The state of the group's records, over all partitions.
     #[serde(flatten)]
     pub work: DeliveryStats,
-    /// The dead-letter topic; `null` if the group has none, or it is unknown.
+    /// The first of the dead-letter topics; `null` if the group has none yet, or they are unknown.
     pub dead_letter_topic: Option<String>,
     /// Why the dead-letter topic is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic_unknown: Option<String>,
-    /// The dead letters in that topic that have not been redriven, including other groups'; `null` if unknown.
+    /// The sum of the numbers in `dead_letter_topics`; `null` if unknown.
     pub dead_letters: Option<i64>,
+    /// For each dead-letter topic, the dead letters that have not been redriven, including other groups'; `null` if
+    /// unknown.
+    pub dead_letter_topics: SortedMap<String, Option<i64>>,
 }
 
 /// Queries the group's persisted state, and the leaders of its partitions.
@@ -54,14 +57,16 @@ pub async fn describe(
     let ends = offsets::ends(cluster, &all).await?;
     let statuses = share::partition_statuses(cluster, name, &progress, &ends).await?;
     // Describe the group even if the caller may not read its settings, or the dead-letter topic has no leader.
-    let (dead_letter_topic, dead_letter_topic_unknown) = match topics::of_group(cluster, name).await {
-        Ok(topic) => (topic, None),
-        Err(error) => (None, Some(error.to_string())),
+    let (topics, dead_letter_topic_unknown) = match topics::of_group(cluster, name).await {
+        Ok(topics) => (topics, None),
+        Err(error) => (Vec::new(), Some(error.to_string())),
     };
-    let dead_letters = match &dead_letter_topic {
-        Some(topic) => topics::waiting(cluster, topic).await,
-        None => None,
-    };
+    let mut dead_letter_topics = SortedMap::new();
+    for topic in &topics {
+        dead_letter_topics.insert(topic.clone(), topics::waiting(cluster, topic).await);
+    }
+    let dead_letters =
+        if dead_letter_topic_unknown.is_some() { None } else { dead_letter_topics.values().copied().sum() };
     let partition = |topic_partition: &PartitionName| {
         let (lag, stats) = statuses.get(topic_partition).cloned().unwrap_or_default();
         Partition {
@@ -96,9 +101,10 @@ pub async fn describe(
         waits_for: Vec::new(),
         share: Some(ShareGroupDetails {
             work: DeliveryStats::from(&together),
-            dead_letter_topic,
+            dead_letter_topic: topics.into_iter().next(),
             dead_letter_topic_unknown,
             dead_letters,
+            dead_letter_topics,
         }),
     })
 }

@@ -3,14 +3,17 @@
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
-use highwater_command_support::output::{self, align_right, note, table, text};
+use highwater_command_support::output::{self, align_right, table, text};
 use highwater_operations::CliError;
-use highwater_operations::dead_letters::topics::{DEAD_LETTER_TOPIC_SETTING, count, topics_of_groups};
+use highwater_operations::dead_letters::topics::{count, topics_of_groups};
 use serde::Serialize;
 
 /// Flags of `highwater dlq list`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ListArgs {
+    /// Succeed even if the list omits groups whose settings you may not read
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -35,31 +38,17 @@ struct Group {
 pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|cluster| async move {
         let (mut groups, mut refusals) = (Vec::new(), Vec::new());
-        for (group, topic) in topics_of_groups(&cluster).await? {
-            let topic = match topic {
-                Ok(Some(topic)) => topic,
-                Ok(None) => continue,
-                Err(refusal) => {
-                    refusals.push(refusal);
-                    continue;
-                }
-            };
-            let (waiting, letters) = count(&cluster, &topic).await?.unzip();
-            groups.push(Group { group, topic, letters, waiting });
-        }
-        if !refusals.is_empty() {
-            let left_out = output::count(refusals.len() as u64, "group is", "groups are");
-            let error = refusals.swap_remove(0).context(format!("{left_out} left out"));
-            if groups.is_empty() {
-                return Err(error);
+        for (group, topics) in topics_of_groups(&cluster).await? {
+            for topic in topics.map_err(|refusal| refusals.push(refusal)).unwrap_or_default() {
+                let (waiting, letters) = count(&cluster, &topic).await?.unzip();
+                groups.push(Group { group: group.clone(), topic, letters, waiting });
             }
-            note(error);
         }
+        let left_out = output::count(refusals.len() as u64, "group is", "groups are");
+        let omission = refusals.pop().map(|refusal| refusal.context(format!("{left_out} left out")));
         output.print(&Listing { groups }, |listing| {
-            if listing.groups.is_empty() {
-                return format!(
-                    "no group has a dead-letter queue: {DEAD_LETTER_TOPIC_SETTING} of a group turns it on"
-                );
+            if listing.groups.is_empty() && omission.is_none() {
+                return "no group has a dead-letter topic yet".to_owned();
             }
             let mut table = table(["GROUP", "TOPIC", "RECORDS", "NOT SENT BACK"]);
             align_right(&mut table, &[2, 3]);
@@ -69,6 +58,10 @@ pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliErro
                 table.add_row([&group.group, &group.topic, &letters, &waiting]);
             }
             text(&table)
-        })
+        })?;
+        match omission {
+            Some(error) if !args.allow_partial => Err(error.with_suffix("\n  --allow-partial accepts that")),
+            _ => Ok(()),
+        }
     })
 }

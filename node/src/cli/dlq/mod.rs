@@ -11,14 +11,14 @@ use highwater_operations::CliError;
 /// The subcommands of `highwater dlq`.
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "To keep the records that a share group fails to process, give the group a dead-letter topic:
-  highwater group alter billing --config errors.deadletterqueue.topic.name=dlq.billing
+    after_help = "The records that a share group fails to process go to the topic dlq.GROUP--from.TOPIC, unless the group sets \
+errors.deadletterqueue.topic.name.
 
 Examples:
   highwater dlq list
-  highwater dlq show dlq.billing
-  highwater dlq redrive dlq.billing --dry-run
-  highwater dlq redrive dlq.billing --rate 100"
+  highwater dlq show dlq.billing--from.orders
+  highwater dlq redrive dlq.billing--from.orders --dry-run
+  highwater dlq redrive dlq.billing--from.orders --rate 100"
 )]
 pub(super) enum DlqCommand {
     /// List the groups that have a dead-letter queue, and the number of records in each queue

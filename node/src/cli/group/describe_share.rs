@@ -8,14 +8,11 @@ use highwater_operations::groups::lag::duration;
 /// Formats the details of a share group for the terminal.
 pub(super) fn human(group: &Group, details: &ShareGroupDetails) -> String {
     let mut out = details.work.lines();
-    if let Some(topic) = &details.dead_letter_topic {
-        let letters = details.dead_letters.map(|n| count(n.unsigned_abs(), "dead letter", "dead letters"));
+    for (topic, waiting) in &details.dead_letter_topics {
+        let letters = waiting.map(|n| count(n.unsigned_abs(), "dead letter", "dead letters"));
         let letters = letters.as_deref().unwrap_or("dead letters that cannot be counted");
-        let hint = if details.dead_letters == Some(0) {
-            String::new()
-        } else {
-            format!(": `highwater dlq show {topic}`")
-        };
+        let hint =
+            if *waiting == Some(0) { String::new() } else { format!(": `highwater dlq show {topic}`") };
         out.push_str(&format!("{letters} in {topic}{hint}\n"));
     }
     if let Some(reason) = &details.dead_letter_topic_unknown {

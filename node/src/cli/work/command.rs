@@ -28,8 +28,6 @@ const KILLED: i32 = 128 + libc::SIGKILL;
 pub(super) enum CommandResult {
     /// The record is done.
     Done,
-    /// The command requests a retry.
-    Later,
     /// The command has failed.
     Failed(Failure),
     /// A fault in the environment stopped the command, so the record may be fine.
@@ -47,9 +45,18 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// Returns the reason to store in the record's dead letter.
+    /// Whether the command requests a retry.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.status.code() == Some(EXIT_RETRY)
+    }
+
+    /// Returns the reason to store in the record's dead letter. It is never empty, because only a release with a
+    /// reason backs off by default.
     pub(super) fn reason(self) -> FailureReason {
-        FailureReason::new(self.status.code(), self.stderr_tail)
+        match self.status.code() {
+            None => FailureReason::new(None, format!("{}\n{}", self.status, self.stderr_tail)),
+            code => FailureReason::new(code, self.stderr_tail),
+        }
     }
 }
 
@@ -108,7 +115,6 @@ impl Job {
         self.running().remove(&leader);
         let status = match status {
             Ok(status) if status.success() => return CommandResult::Done,
-            Ok(status) if status.code() == Some(EXIT_RETRY) => return CommandResult::Later,
             Ok(status) => status,
             // The parent process may have set SIGCHLD to be ignored.
             Err(error) => {
@@ -255,12 +261,13 @@ mod tests {
     #[test]
     fn exit_code_determines_the_outcome() {
         assert!(matches!(outcome("exit 0"), CommandResult::Done));
-        assert!(matches!(outcome("exit 75"), CommandResult::Later));
+        assert!(matches!(outcome("exit 75"), CommandResult::Failed(failure) if failure.is_temporary()));
         let CommandResult::Failed(failure) = outcome("echo no such customer >&2; exit 3") else {
             panic!("it failed")
         };
         assert_eq!(failure.to_string(), "exit code 3: no such customer");
-        assert!(matches!(outcome("kill -SEGV $$"), CommandResult::Failed(_)), "it has crashed");
+        let CommandResult::Failed(crash) = outcome("kill -SEGV $$") else { panic!("it has crashed") };
+        assert!(crash.reason().text().contains("SIGSEGV"));
     }
 
     #[test]

@@ -54,12 +54,12 @@ that time, `highwater work` releases its records to the group and exits with an 
 Before `highwater work` exits on Ctrl-C or a service shutdown, it lets the running commands finish. A second Ctrl-C \
 terminates those commands, and their records are redelivered.
 
-A record that reaches the delivery limit is treated as rejected. Rejected records go to the group's dead-letter queue, \
-if the group has one. See `highwater dlq --help`.
+A record that reaches the delivery limit is treated as rejected. Rejected records go to the group's dead-letter queue. \
+See `highwater dlq --help`.
 
 Examples:
   highwater work orders --group billing -- ./bill.sh
-  highwater work mails --group senders --workers 8 --from-beginning -- curl --fail --data-binary @- http://localhost:8025/
+  highwater work mails --group senders --workers 8 -- curl --fail --data-binary @- http://localhost:8025/
   highwater work orders --group billing --idle 10 -- ./bill.sh
       exits after ten seconds without a record"
 )]
@@ -74,13 +74,14 @@ pub(super) struct WorkArgs {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     workers: u32,
     /// If your command fails, reject the record instead of retrying it. Rejected records go to the group's dead-letter
-    /// queue, if the group has one. Exit codes 75, 126 and 127 still cause a retry
+    /// queue. Exit codes 75, 126 and 127 still cause a retry
     #[arg(long)]
     reject: bool,
-    /// If the group is new, start at the first record of the topic. Requires the alter-configs permission on the group
+    /// Set the group's share.auto.offset.reset to earliest. A new group without that setting starts at the first
+    /// record anyway, except on Apache Kafka. Requires the alter-configs permission on the group
     #[arg(long)]
     from_beginning: bool,
-    /// Exit when no record has arrived for this many seconds
+    /// Exit when no record has arrived for this many seconds. The default delay before a retry does not count
     #[arg(long, value_name = "SECONDS", value_parser = highwater_input::datetime::parse_positive_seconds)]
     idle: Option<u64>,
     /// The command to run for each record, and its arguments
@@ -126,7 +127,6 @@ pub(super) fn run(args: &WorkArgs, output: Output) -> Result<(), CliError> {
             set_group_settings(&cluster, &args.group, &[("share.auto.offset.reset", "earliest")]).await?;
         }
         let attempts = Attempts::of(&cluster, &args.group).await?;
-        attempts.warning(&args.group).into_iter().for_each(note);
         let pool = WorkerPool::new(job, args.workers as usize)?;
         let mut counts = OutcomeCounts::default();
         let outcome = Session::begin(args, cluster, pool, attempts, &mut counts)?.work().await;

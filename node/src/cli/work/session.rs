@@ -38,6 +38,8 @@ pub(super) struct Session<'a> {
     log_limiter: LogRateLimiter<String>,
     is_fault_reported: bool,
     started_at: Instant,
+    /// When the default backoff of the last released record ends.
+    retry_due_at: Instant,
     signals: ShutdownSignals,
 }
 
@@ -60,6 +62,7 @@ impl<'a> Session<'a> {
             ..ShareOptions::of_group(&args.group, Uuid(random()?).to_string())
         };
         let consumer = ShareConsumer::subscribe(cluster, options, [args.topic.clone()]);
+        consumer.prefer_earliest();
         let (retries, log_limiter) = (RetryQueue::default(), LogRateLimiter::default());
         let started_at = Instant::now();
         Ok(Self {
@@ -73,6 +76,7 @@ impl<'a> Session<'a> {
             log_limiter,
             is_fault_reported: false,
             started_at,
+            retry_due_at: started_at,
             signals,
         })
     }
@@ -134,7 +138,7 @@ impl<'a> Session<'a> {
                     }
                 }
             }
-            let has_idled = idle_max.is_some_and(|max| busy_at.elapsed() >= max);
+            let has_idled = idle_max.is_some_and(|max| busy_at.max(self.retry_due_at).elapsed() >= max);
             if has_idled && self.pool.busy() == 0 && self.retries.is_empty() {
                 return Ok(());
             }
@@ -143,28 +147,28 @@ impl<'a> Session<'a> {
 
     /// Acknowledges or retries a record, according to the result of its command.
     fn handle_result(&mut self, task: Task, outcome: CommandResult) -> Result<(), CliError> {
-        let kind = match outcome {
-            CommandResult::Done => AcknowledgeType::Accept,
-            CommandResult::Later => AcknowledgeType::Release,
+        match outcome {
+            CommandResult::Done => self.settle(&task.record, AcknowledgeType::Accept),
             CommandResult::Failed(failure) => {
-                let kind = if self.args.reject { AcknowledgeType::Reject } else { AcknowledgeType::Release };
+                let is_final = self.args.reject && !failure.is_temporary();
+                let kind = if is_final { AcknowledgeType::Reject } else { AcknowledgeType::Release };
                 let outcome = self.attempts.outcome(&task.record, kind);
                 if outcome == AcknowledgeType::Reject {
                     self.report(format!("{} is given up: {failure}", describe_record(&task.record)));
+                } else {
+                    let due_at = Instant::now() + self.attempts.default_backoff(&task.record);
+                    self.retry_due_at = self.retry_due_at.max(due_at);
                 }
-                self.worked_on(&task);
                 self.consumer.acknowledge_failed(&task.record, kind, failure.reason());
                 self.counts.count(outcome);
-                return Ok(());
             }
             CommandResult::Faulted(fault) => return self.handle_fault(task, fault),
             CommandResult::OutputClosed => {
                 self.unprocessed.push(task.record);
                 return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
             }
-        };
+        }
         self.worked_on(&task);
-        self.settle(&task.record, kind);
         Ok(())
     }
 
@@ -220,7 +224,6 @@ impl<'a> Session<'a> {
                 (task, outcome) = self.pool.done() => {
                     match outcome {
                         CommandResult::Done => self.settle(&task.record, AcknowledgeType::Accept),
-                        CommandResult::Later => self.settle(&task.record, AcknowledgeType::Release),
                         _ => self.give_back(&task.record),
                     }
                 }

@@ -4,6 +4,7 @@ use super::client::Client;
 use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use super::share_groups::configure;
 use crate::launcher::{self, program};
+use crate::retry::{Retry, ensure};
 use std::time::{Duration, Instant};
 
 /// Runs a command against the broker. Returns its exit code, and its standard output followed by its standard error.
@@ -71,10 +72,6 @@ async fn a_poison_record_is_dead_lettered_and_redriven() {
     let fixed_worker = ["work", "orders", "--group", "billing", "--idle", "2", "--", "grep", "-q", "poison"];
     let (_, output) = highwater(&broker, &fixed_worker);
     assert!(output.contains("1 record is done; 0 came back"), "{output}");
-    assert!(!output.contains("has no dead-letter queue"), "{output}");
-    let (_, output) =
-        highwater(&broker, &["work", "orders", "--group", "forgetful", "--idle", "1", "--", "true"]);
-    assert!(output.contains("group forgetful has no dead-letter queue"), "{output}");
     broker.stop_cleanly();
 }
 
@@ -112,8 +109,15 @@ async fn a_redrive_skips_records_that_were_redriven_individually() {
     let rest = redrive(&[]);
     assert!(rest.contains("2 records went back"), "the redriven record is skipped: {rest}");
     assert!(redrive(&["--all", "--group", "billing"]).contains("3 records went back"));
-    let skipped = redrive(&["--all", "--redrives-max", "0"]);
-    assert!(skipped.contains("0 records went back\n3 records stay"), "{skipped}");
+    let limited = ["dlq", "redrive", "dlq.billing", "--all", "--redrives-max", "0", "--allow-partial"];
+    for (args, expected) in [(&limited[..6], 1), (&limited[..], 0)] {
+        let (code, output) = highwater(&broker, args);
+        assert_eq!(
+            (code, output.contains("0 records went back\n3 records stay")),
+            (Some(expected), true),
+            "{output}"
+        );
+    }
     let (_, output) = highwater(&broker, &["dlq", "list", "--json"]);
     assert!(output.contains(r#""letters":3,"waiting":0"#), "{output}");
     broker.stop_cleanly();
@@ -160,22 +164,108 @@ async fn an_oversized_dead_letter_does_not_block_others() {
     );
 }
 
+/// Waits until the output of `command` contains all `parts`.
+#[track_caller]
+fn wait_for_parts(command: impl Fn() -> String, parts: &[&str]) {
+    Retry::within(TEST_TIMEOUT).interval_ms(100).run(|| {
+        let output = command();
+        ensure(parts.iter().all(|part| output.contains(part)), || format!("{parts:?}: {output}"))
+    });
+}
+
+#[tokio::test]
+async fn a_group_without_settings_gets_a_dead_letter_topic_for_each_source() {
+    let broker = Serve::ephemeral().set("auto.create.topics.enable=false").start();
+    let client = Client::connect(broker.address()).await;
+    for topic in ["orders", "refunds"] {
+        client.create_topic(topic, 1, &[]).await;
+        client.append(topic, 0, &[topic.as_bytes()]).await.expect("the write succeeds");
+    }
+    broker.command("group alter forgetful --config errors.deadletterqueue.topic.name=");
+    broker.command("group alter late --config share.auto.offset.reset=latest");
+    let reject = |topic: &str, group: &str| {
+        broker.command(&format!("work {topic} -g {group} --reject --idle 2 -- false"))
+    };
+    assert!(reject("orders", "late").contains("0 given up"), "an explicit start position applies");
+    for (topic, group) in
+        [("orders", "forgetful"), ("orders", "billing"), ("refunds", "billing"), ("orders", "eu/audit")]
+    {
+        let output = reject(topic, group);
+        assert!(output.contains("1 given up"), "{group} starts with the waiting record: {output}");
+    }
+    let described =
+        ["1 dead letter in dlq.billing--from.orders", "1 dead letter in dlq.billing--from.refunds"];
+    wait_for_parts(|| broker.command("group describe billing"), &described);
+    let listed = [
+        r#""group":"billing","topic":"dlq.billing--from.refunds""#,
+        r#""group":"eu/audit","topic":"dlq.eu-audit-"#,
+    ];
+    wait_for_parts(|| broker.command("dlq list --json"), &listed);
+    assert!(!broker.command("topic list").contains("forgetful"));
+    assert!(broker.command("dlq redrive dlq.billing--from.refunds").contains("refunds-0: 1"));
+    broker.stop_cleanly();
+}
+
+#[tokio::test]
+async fn a_record_waits_for_a_topic_that_may_not_be_created_until_the_group_opts_out() {
+    let broker = Serve::ephemeral().set("errors.deadletterqueue.auto.create.topics.enable=false").start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[]).await;
+    client.append("orders", 0, &[b"poison"]).await.expect("the write succeeds");
+    broker.command("work orders -g billing --reject --idle 2 -- false");
+    wait_for_parts(|| broker.log(), &["there is no topic dlq.billing--from.orders"]);
+    wait_for_parts(|| broker.command("group describe billing --json"), &[r#""lag":1"#]);
+    broker.command("group alter billing --config errors.deadletterqueue.topic.name=");
+    wait_for_parts(|| broker.command("group describe billing --json"), &[r#""lag":0"#]);
+    broker.stop_cleanly();
+}
+
 #[test]
-fn dlq_list_reports_groups_whose_settings_the_user_may_not_read() {
+fn a_worker_needs_only_read_permissions_and_its_dead_letters_are_as_closed_as_their_source() {
+    let broker = secured_broker();
+    let run_as = |user, command_line| run_as(&broker, user, command_line);
+    run_as("admin", "topic create orders --partitions 1");
+    let mut produce = launcher::command(&["produce", "orders", "--bootstrap", &broker.address().to_string()]);
+    produce.args(login_flags("admin").split(' '));
+    launcher::run_to_exit(produce, b"secret\n").ok();
+    run_as("admin", "acl allow -u ada -o read -t * -g billing");
+    let output = run_as("ada", "work orders -g billing --reject --idle 2 -- false");
+    assert!(output.contains("1 given up"), "{output}");
+    let consume = || run_as("ada", "consume dlq.billing--from.orders");
+    wait_for_parts(consume, &["secret"]);
+    run_as("admin", "acl deny -u ada -o read -t orders");
+    wait_for_parts(consume, &["TOPIC_AUTHORIZATION_FAILED"]);
+}
+
+fn secured_broker() -> Broker {
     let login =
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"pw\" user_ada=\"pw\";";
-    let broker = Serve::ephemeral()
+    Serve::ephemeral()
         .listen("")
         .set("listeners=SASL_PLAINTEXT://127.0.0.1:0")
         .set("sasl.enabled.mechanisms=PLAIN")
         .set(&format!("sasl.jaas.config={login}"))
         .set("authorizer.class.name=StandardAuthorizer")
         .set("super.users=User:admin")
-        .start();
-    let run_as = |user: &str, command_line: &str| {
-        let login = format!("-X sasl.mechanism=PLAIN -X sasl.username={user} -X sasl.password=pw");
-        broker.command(&format!("{command_line} -X security.protocol=SASL_PLAINTEXT {login}"))
-    };
+        .start()
+}
+
+fn login_flags(user: &str) -> String {
+    format!(
+        "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username={user} -X sasl.password=pw"
+    )
+}
+
+/// Runs a command as `user`, and returns its output.
+fn run_as(broker: &Broker, user: &str, command_line: &str) -> String {
+    let (own, external) = command_line.split_at(command_line.find(" -- ").unwrap_or(command_line.len()));
+    broker.command(&format!("{own} {}{external}", login_flags(user)))
+}
+
+#[test]
+fn dlq_list_reports_groups_whose_settings_the_user_may_not_read() {
+    let broker = secured_broker();
+    let run_as = |user: &str, command_line: &str| run_as(&broker, user, command_line);
     for group in ["open", "secret"] {
         run_as(
             "admin",
@@ -194,4 +284,13 @@ fn dlq_list_reports_groups_whose_settings_the_user_may_not_read() {
     assert_list_contains(&["2 groups are left out", "GROUP_AUTHORIZATION_FAILED"]);
     run_as("admin", "acl allow -u ada -o all -g open -t dlq.open");
     assert_list_contains(&["1 group is left out", "dlq.open"]);
+    for (flag, expected) in [("--json", 1), ("--allow-partial", 0)] {
+        let command_line = format!("dlq list {flag} {}", login_flags("ada"));
+        let (code, output) = highwater(&broker, &Vec::from_iter(command_line.split(' ')));
+        assert_eq!(
+            (code.map(|code| code.min(1)), output.contains("dlq.open")),
+            (Some(expected), true),
+            "{output}"
+        );
+    }
 }

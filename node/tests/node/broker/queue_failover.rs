@@ -56,6 +56,7 @@ fn every_record_is_processed_or_dead_lettered_despite_worker_and_broker_kills() 
     let enable_dlq =
         ["group", "alter", "kitchen", "--config", "errors.deadletterqueue.topic.name=dlq.kitchen"];
     run_ok(&one, &enable_dlq);
+    one.command("group alter kitchen --config highwater.retry.delay.ms=0");
     let (orders, ledger) = (orders(), dirs[0].path().join("cooked"));
     produce(&one, &orders);
 

@@ -84,6 +84,18 @@ async fn an_unrunnable_command_stops_the_worker_without_losing_records() {
 }
 
 #[tokio::test]
+async fn a_failed_record_backs_off_and_an_idle_worker_waits_for_it() {
+    let broker = broker_with_orders(1).await;
+    let script = "test $HIGHWATER_DELIVERY_COUNT = 4 || exit 75";
+    let started_at = Instant::now();
+    let (code, output) =
+        highwater(&broker, &["work", "orders", "-g", "billing", "--idle", "2", "--", "sh", "-c", script]);
+    assert_eq!((code, output.contains("1 record is done; 3 came back")), (Some(0), true), "{output}");
+    assert!(started_at.elapsed() >= Duration::from_secs(1 + 2 + 4), "each backoff is a lower limit");
+    broker.stop_cleanly();
+}
+
+#[tokio::test]
 async fn a_temporarily_missing_script_is_retried() {
     let broker = broker_with_orders(3).await;
     let dir = tempfile::tempdir().expect("a directory");

@@ -28,7 +28,7 @@ use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::random::initial_request_id;
-use highwater_core::replica::{ConsumerFetchParams, Isolation};
+use highwater_core::replica::ConsumerFetchParams;
 use highwater_core::share::{
     AcknowledgementError, AcquireLimits, AcquiredRange, HolderId, SharePartition, SharePartitionInput,
     ShareSessions, StateRevision,
@@ -80,6 +80,8 @@ pub(crate) fn call_share_coordinator(
 pub(crate) struct ShareStartOffsets {
     /// The share group's offset reset policy.
     pub(crate) offset_reset: ShareOffsetReset,
+    /// Whether the share group has opted out of its dead-letter topic.
+    pub(crate) drops_failed_records: bool,
     /// The number of partitions that the topic had when the share group first loaded its state for one of them.
     /// `None` before that.
     initial_partition_count: Option<usize>,
@@ -92,6 +94,7 @@ impl Default for ShareStartOffsets {
     fn default() -> Self {
         Self {
             offset_reset: ShareOffsetReset::Earliest,
+            drops_failed_records: false,
             initial_partition_count: None,
             offsets: SortedMap::new(),
         }
@@ -164,7 +167,7 @@ pub(crate) struct NodeShareState {
     /// coordinator.
     last_id: u64,
     /// The share group's settings, derived from the broker's settings. Each share partition overrides two of
-    /// them: it uses the run's offset reset policy, and `u16::MAX` as the delivery limit.
+    /// them: it uses the run's choice of a dead-letter topic, and `u16::MAX` as the delivery limit.
     config: ShareGroupConfig,
 }
 
@@ -357,8 +360,8 @@ impl NodeShareState {
             bytes: 0,
             is_awaiting_store: false,
         };
-        let next_offset = match instance.cell.status(context.env.clock()) {
-            ShareCellStatus::Serving(Some(next_offset), _) => next_offset,
+        let (next_offset, isolation) = match instance.cell.status(context.env.clock()) {
+            ShareCellStatus::Serving(Some(next_offset), isolation) => (next_offset, isolation),
             ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => return Ok(empty),
             ShareCellStatus::Closed(code) => return Err(code),
         };
@@ -366,7 +369,7 @@ impl NodeShareState {
             offset: next_offset,
             current_leader_epoch: Some(leader_epoch),
             last_fetched_epoch: None,
-            isolation: Isolation::ReadUncommitted,
+            isolation,
             allow_follower: false,
         };
         let read = context
@@ -428,7 +431,7 @@ impl NodeShareState {
         self.close_share_cell(context, partition, ErrorCode::NotLeaderOrFollower);
         self.last_id += 1;
         let config = ShareGroupConfig {
-            offset_reset: context.env.oracle_state.share_starts.offset_reset,
+            dead_letter_topic: context.env.oracle_state.share_starts.drops_failed_records.then(String::new),
             // No delivery limit: responses can be lost, and then no member sees the records in them.
             deliveries_max: u16::MAX,
             ..self.config.clone()
@@ -484,7 +487,11 @@ impl NodeShareState {
                     let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { break };
                     self.ready.extend(std::iter::from_fn(|| cell.pop_waiting_fetch()));
                 }
-                ShareTask::WriteDeadLetters(_) => unreachable!("the group has no dead-letter topic"),
+                // The dead-letter topic never fails here. The full-node driver checks its contents.
+                ShareTask::WriteDeadLetters(requests) => {
+                    let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { break };
+                    cell.handle_input(context.env.clock(), SharePartitionInput::DeadLettersWritten(requests));
+                }
                 ShareTask::Paused => {}
             }
         }
@@ -704,7 +711,8 @@ fn resolve_start_offsets(
             Ok(log_start)
         }
     };
-    let start_offset = share_start_offset(cell.config(), context.env.clock().wall, list_offset)?;
+    let reset = cell.config().offset_reset.unwrap_or(context.env.oracle_state.share_starts.offset_reset);
+    let start_offset = share_start_offset(reset, context.env.clock().wall, list_offset)?;
     let chosen = (context.local_leader_epoch(partition), start_offset);
     let existing = context.env.oracle_state.share_starts.offsets.entry(partition).or_insert(chosen);
     *existing = chosen.max(*existing);

@@ -6,8 +6,8 @@
 use highwater_core::ids::{Offset, Token, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::share::{
-    AcquireLimits, HolderId, SharePartition, SharePartitionEffect, SharePartitionInput, ShareSettings,
-    StoredSharePartition,
+    AcquireLimits, HolderId, RecordState, SharePartition, SharePartitionEffect, SharePartitionInput,
+    ShareSettings, StoredSharePartition,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now, Timestamp};
@@ -310,8 +310,8 @@ fn check_delivery_count(
 }
 
 /// Returns how many records share group members could acquire, without any limits, from a new leader that loads
-/// `state`. The reported lag must equal this number (O47). `batches` lists the first and last offset of each
-/// batch in the log.
+/// `state`, plus the records that await a dead letter. The reported lag must equal this number (O47). `batches`
+/// lists the first and last offset of each batch in the log.
 pub fn count_acquirable_records(
     state: &StoredSharePartition,
     log_start: Offset,
@@ -323,6 +323,10 @@ pub fn count_acquirable_records(
     let mut partition = SharePartition::new(settings, state);
     let mut out = Outbox::new();
     partition.handle(now, SharePartitionInput::LogStart(log_start), &mut out);
+    let log_last = batches.last().map_or(log_start, |(_, last)| *last);
+    let runs = partition.runs().within(log_start, log_last);
+    let given_up = runs.filter(|(_, run)| matches!(run.state, RecordState::DeadLettering { .. }));
+    let given_up: i64 = given_up.map(|(first, run)| run.last.0 - first.0 + 1).sum();
     let limits = AcquireLimits { records_max: usize::MAX, is_strict: true };
     partition.handle(
         now,
@@ -333,7 +337,7 @@ pub fn count_acquirable_records(
         SharePartitionEffect::Acquired { acquired, .. } => Some(acquired),
         _ => None,
     });
-    acquired.flatten().map(|run| run.last.0 - run.first.0 + 1).sum()
+    given_up + acquired.flatten().map(|run| run.last.0 - run.first.0 + 1).sum::<i64>()
 }
 
 #[cfg(test)]

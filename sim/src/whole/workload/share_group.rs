@@ -28,8 +28,11 @@ use std::sync::Weak;
 /// The id of the run's main share group.
 pub const SHARE_GROUP: &str = "group-sharers";
 
-/// The name of the main share group's dead-letter topic.
-const DEAD_LETTER_TOPIC: &str = "dlq.sharers";
+/// The name of the main share group's default dead-letter topic. Runs that name a topic use this name too.
+pub(super) const DEAD_LETTER_TOPIC: &str = "dlq.group-sharers--from.orders";
+
+/// The share of the runs in which the main share group starts with explicit settings.
+const CONFIGURED_PERMILLE: u32 = 250;
 
 /// The resource type of groups in configuration requests.
 pub(super) const GROUP_RESOURCE: i8 = 32;
@@ -70,18 +73,28 @@ pub struct ShareGroupMember {
 }
 
 /// Configures the share group to start at the earliest offset and to write dead letters to `DEAD_LETTER_TOPIC`.
+/// Most runs set nothing, because the defaults and the members' preference have the same effect.
 pub async fn configure_group(client: &mut SimClient) {
-    set_auto_offset_reset(client, "earliest").await;
+    if client.rng.happens(CONFIGURED_PERMILLE) {
+        let settings = [
+            ("share.auto.offset.reset", "earliest"),
+            ("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC),
+        ];
+        configure(client, &settings).await;
+    }
 }
 
 /// Sets the share group's `share.auto.offset.reset` to `strategy`, which applies to partitions without a start
-/// offset, and sets its dead-letter topic. Retries until it succeeds or the run stops, and then waits for the
-/// brokers to apply the settings.
+/// offset.
 pub async fn set_auto_offset_reset(client: &mut SimClient, strategy: &str) {
-    let settings =
-        [("share.auto.offset.reset", strategy), ("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC)];
+    configure(client, &[("share.auto.offset.reset", strategy)]).await;
+}
+
+/// Changes the share group's settings. Retries until it succeeds or the run stops, and then waits for the brokers
+/// to apply them.
+async fn configure(client: &mut SimClient, settings: &[(&str, &str)]) {
     while !client.world.is_stopping() {
-        match admin::configure(client, (GROUP_RESOURCE, SHARE_GROUP), &settings).await {
+        match admin::configure(client, (GROUP_RESOURCE, SHARE_GROUP), settings).await {
             Some(ErrorCode::None) => break,
             _ => client.back_off().await,
         }
@@ -268,6 +281,7 @@ impl ShareGroupMember {
             topics: if topic_request.partitions.is_empty() { Vec::new() } else { vec![topic_request] },
             forgotten_topics_data: if forgotten.partitions.is_empty() { Vec::new() } else { vec![forgotten] },
             is_renew_ack: has_renewal(&acquired),
+            prefers_earliest: true,
         };
         let (sent_at, leaderships, losses) = self.snapshot_before_send();
         self.record_acks_sent(broker, &acquired, sent_at);

@@ -16,7 +16,7 @@ const EXCLUDED_TOPIC_PREFIXES: [&str; 6] =
 
 /// The topics to which this operator may add partitions. The clients of other topics cannot handle new
 /// partitions.
-const GROWABLE_TOPICS: [&str; 2] = [MIXED_TOPIC, "dlq.sharers"];
+const GROWABLE_TOPICS: [&str; 2] = [MIXED_TOPIC, super::share_group::DEAD_LETTER_TOPIC];
 const PARTITIONS_MAX: usize = 3;
 
 /// Topic settings that affect how a log is stored on disk, but not its contents. No other operator changes

@@ -6,6 +6,7 @@ use super::pending::PendingShareFetch;
 use super::{RENEW_SINCE, bind_session_to_connection, session_key, topic_partition_of};
 
 use highwater_core::cell::ShareFetchParams;
+use highwater_core::config::ShareOffsetReset::{Earliest, Latest};
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::AcquireLimits;
 use highwater_protocol::ErrorCode;
@@ -74,7 +75,8 @@ pub(in crate::api) fn fetch(mut call: RequestCall<'_>, request: ShareFetchReques
             .max(1),
         deadline: call.received_at + if should_read { wait } else { Duration::ZERO },
     };
-    let pending = PendingShareFetch::new(&call, key.0.clone(), params);
+    let default_reset = if request.prefers_earliest { Earliest } else { Latest };
+    let pending = PendingShareFetch::new(&call, key.0.clone(), default_reset, params);
     let broker = call.broker;
     for topic in &request.topics {
         for partition in topic.partitions.iter().filter(|p| !p.acknowledgement_batches.is_empty()) {

@@ -11,6 +11,7 @@ use crate::requests::caller::Caller;
 use crate::runtime::timers::DeadlineHandler;
 use crate::share::{AvailableBatches, BatchLocation, ShareCell};
 use highwater_core::cell::{ShareFetchCell, ShareFetchHost, ShareFetchParams};
+use highwater_core::config::ShareOffsetReset;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{AcquireLimits, AcquiredRange, HolderId};
@@ -28,18 +29,25 @@ pub(crate) struct PendingShareFetch {
     listener: Arc<str>,
     caller: Caller,
     group_id: String,
+    default_reset: ShareOffsetReset,
     params: ShareFetchParams,
     cell: Mutex<ShareFetchCell<Responder>>,
 }
 
 impl PendingShareFetch {
-    pub(super) fn new(call: &RequestCall<'_>, group_id: String, params: ShareFetchParams) -> Arc<Self> {
+    pub(super) fn new(
+        call: &RequestCall<'_>,
+        group_id: String,
+        default_reset: ShareOffsetReset,
+        params: ShareFetchParams,
+    ) -> Arc<Self> {
         Arc::new_cyclic(|weak_self| Self {
             weak_self: weak_self.clone(),
             broker: call.broker.clone(),
             listener: call.conn.info.listener.clone(),
             caller: call.caller.clone(),
             group_id,
+            default_reset,
             params,
             cell: Mutex::default(),
         })
@@ -142,7 +150,7 @@ impl ShareFetchHost for &PendingShareFetch {
         limit: ReadLimit,
     ) -> Result<(Self::PartitionView, usize), ErrorCode> {
         super::authorize_read(&self.broker, topic_partition)?;
-        let cell = self.broker.shares().cell(&self.group_id, topic_partition)?;
+        let cell = self.broker.shares().cell(&self.group_id, topic_partition, self.default_reset)?;
         let view = cell.peek(records_max, limit.bytes_max, limit.at_least_one_batch)?;
         let bytes = view.bytes;
         Ok(((cell, view), bytes))

@@ -74,7 +74,7 @@ pub async fn start(
     let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup");
     let created = clients.spawn(async move {
-        let settings = [("share.isolation.level", "read_committed"), ("share.auto.offset.reset", "earliest")];
+        let settings = [("share.auto.offset.reset", "earliest")];
         while admin::configure(&mut setup, (GROUP_RESOURCE, MIXED_TOPIC), &settings).await
             != Some(ErrorCode::None)
         {

@@ -37,7 +37,7 @@ pub(crate) const LATE_READ_TOPICS: [&str; 6] = [
     "retained",
     crate::shared::transactions::PAYMENTS,
     super::mixed_topic::MIXED_TOPIC,
-    "dlq.sharers",
+    super::share_group::DEAD_LETTER_TOPIC,
 ];
 
 /// Creates the `ARCHIVE` topic, and starts its producer, two readers of old records (`LateReader`), and an

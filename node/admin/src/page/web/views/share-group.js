@@ -26,8 +26,9 @@ export function shareWarnings({ paused_seconds: pause, letters_due: pending }) {
 
 /** @param {any} response */
 export function deliverySection({ group, share }) {
-  const topic = share.dead_letter_topic;
-  const actions = topic && h("a", { class: "button", href: deadLettersUrl(topic, group) }, "View dead letters");
+  const actions = Object.keys(share.dead_letter_topics).map((topic) =>
+    h("a", { class: "button", href: deadLettersUrl(topic, group) }, `View ${topic}`),
+  );
   return section(
     { title: "Delivery", id: "delivery", description: prose(describeQueue(share)), actions },
     stats(
@@ -62,8 +63,8 @@ export function attemptSection({ attempts }) {
 /** @param {any} share */
 function describeQueue({ dead_letter_topic: topic, dead_letter_topic_unknown: error }) {
   if (error) return `Could not look up the dead-letter queue: ${error}`;
-  if (topic !== null) return `Failed records go to the dead-letter queue \`${topic}\`.`;
-  return "The group skips records that keep failing. Set `errors.deadletterqueue.topic.name` to collect them.";
+  if (topic !== null) return "Failed records go to a dead-letter topic.";
+  return "The first failed record creates a dead-letter topic, unless the group has opted out.";
 }
 
 /**
