@@ -18,6 +18,9 @@ pub struct ChangeArgs {
     /// Reset a setting to the broker's value; may be repeated
     #[arg(short, long = "unset", value_name = "NAME")]
     unset: Vec<String>,
+    /// Continue even if a setting's name is unknown
+    #[arg(long)]
+    pub force: bool,
     /// Whether the cluster only validates the changes.
     #[command(flatten)]
     pub dry_run: DryRunArgs,
