@@ -54,9 +54,8 @@ impl BrokerPresence {
         self.departures.lock().inactive_for_less_than(time, now)
     }
 
-    /// Returns when any broker last became inactive, even if it has since returned, or `None` if none has. In a
-    /// cluster of several brokers, the moment at which this process first becomes active also counts, because
-    /// the other brokers have reported this broker as offline until then.
+    /// Returns when any broker last became inactive, even if it has since returned, or `None` if none has. The
+    /// moment at which this process first becomes active also counts, because this broker was away until then.
     pub(crate) fn latest_departure(&self) -> Option<Instant> {
         self.departures.lock().latest_departure
     }
@@ -82,8 +81,8 @@ impl BrokerDepartures {
     /// Records which brokers have become inactive or active again. `brokers` maps every registered broker to
     /// whether it is active. `is_first` marks this process's first observation, which counts as its own return.
     fn observe(&mut self, now: Instant, brokers: SortedMap<BrokerId, bool>, is_first: bool) {
-        if is_first && brokers.len() > 1 {
-            // The other brokers have reported this broker to their clients as offline.
+        if is_first {
+            // Clients may have dropped this broker while it was down, even if it is the only one.
             self.latest_departure = Some(now);
         }
         if is_first || self.inactive_since.keys().any(|id| brokers.get(id) == Some(&true)) {
@@ -114,7 +113,7 @@ mod tests {
         let (mut departures, nine_seconds) = (BrokerDepartures::default(), Duration::from_secs(9));
         departures.observe(at(0), SortedMap::from([(BrokerId(1), true)]), true);
         departures.observe(at(1), two_brokers(true), false);
-        assert_eq!(departures.latest_departure, None);
+        assert_eq!(departures.latest_departure, Some(at(0)), "the start of a single broker counts");
         departures.observe(at(10), two_brokers(false), false);
         departures.observe(at(15), two_brokers(false), false);
         assert_eq!(departures.inactive_for_less_than(nine_seconds, at(18)), [BrokerId(2)]);
