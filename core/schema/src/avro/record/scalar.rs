@@ -226,7 +226,9 @@ fn looks_like_number(text: &str, logical: LogicalType) -> bool {
     // readable form looks the same, so the exception does not apply.
     let is_likely_bytes = text.len() <= 2 && matches!(logical, LogicalType::Decimal { scale: 1.., .. });
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    !is_likely_bytes && text.strip_prefix('-').unwrap_or(text).split(['.', ',']).all(is_digits)
+    let has_digit_groups = text.strip_prefix('-').unwrap_or(text).split(['.', ',']).all(is_digits);
+    // Languages also print decimals as "5E-8", ".50", "+1.5" or "NaN".
+    !is_likely_bytes && (has_digit_groups || text.trim().parse::<f64>().is_ok())
 }
 
 /// Whether `bytes` is a valid encoding of the decimal type, which consumers will be able to convert.

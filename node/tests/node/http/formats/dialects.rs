@@ -32,7 +32,20 @@ fn avro_decodes_to_standard_json_and_also_accepts_plain_json() {
 
 #[test]
 fn a_quoted_decimal_is_not_interpreted_as_bytes() {
-    for text in ["12.30", "-12,5", "100", "1,000.00", "", "above the precision"] {
+    for text in [
+        "12.30",
+        "-12,5",
+        "100",
+        "1,000.00",
+        "5E-2",
+        "0E-8",
+        ".50",
+        "+1.5",
+        " 1.5",
+        "NaN",
+        "",
+        "above the precision",
+    ] {
         let refusal =
             record_of(DECIMAL).encode_standard(&format!(r#"{{"f":"{text}"}}"#)).unwrap_err().to_string();
         assert!(refusal.contains("without quotes"), "{refusal}");
