@@ -1,6 +1,8 @@
 //! Names of subjects. `:.test:orders-value` is the subject `orders-value` in the context `.test`.
 
+use crate::Frame;
 use highwater_core::batch::Header;
+use highwater_core::client::producer::NewRecord;
 use highwater_core::metadata::validate_topic_name;
 use highwater_core::share::parse_origin;
 use highwater_schema::frame::{self, RecordPart};
@@ -14,6 +16,17 @@ pub fn origin_topic(headers: &[Header]) -> Option<String> {
 /// Whether serializers use `subject`, in any context, for this part of the topic's records.
 pub fn belongs_to(subject: &str, topic: &str, part: RecordPart) -> bool {
     frame::is_subject_of(split(subject).1, topic, part == RecordPart::Key)
+}
+
+/// Returns the first of `subjects` that serializers use for this part of the topic's records.
+pub fn find_for_topic<'a>(subjects: &'a [String], topic: &str, part: RecordPart) -> Option<&'a String> {
+    subjects.iter().find(|subject| frame::is_subject_of(subject, topic, part == RecordPart::Key))
+}
+
+/// Whether a deserializer for a schema would fail on this part, because it is not null and names no schema.
+pub fn lacks_schema_id(record: &NewRecord, part: RecordPart) -> bool {
+    let bytes = if part == RecordPart::Key { &record.key } else { &record.value };
+    bytes.as_ref().is_some_and(|bytes| Frame::parse(part, bytes, &record.headers).is_none())
 }
 
 /// The context of a subject, such as `:.test:`, and the name within it. The default context is empty.

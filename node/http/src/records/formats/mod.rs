@@ -29,6 +29,8 @@ use tokio::time::timeout;
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// A worker parses registry responses above this size.
 const INLINE_RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// A registry without a leader must not block writes that need no schema.
+const SUBJECTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's schema caches.
 #[derive(Debug)]
@@ -117,6 +119,14 @@ impl Registry<'_> {
         cache.lock().insert(fingerprint, parsed.clone(), text_bytes);
         Ok(parsed)
     }
+}
+
+/// Lists the subjects that may belong to `topic`. Returns `None` if the registry does not respond in time.
+pub(crate) async fn list_subjects(gateway: &Gateway, caller: &Caller, topic: &str) -> Option<Vec<String>> {
+    let registry = Registry { gateway, caller, timeout: SUBJECTS_TIMEOUT };
+    let response =
+        registry.call("GET", format!("/subjects?subjectPrefix={topic}-"), Bytes::new()).await.ok()?;
+    serde_json::from_slice(&response.body).ok()
 }
 
 fn registry_timeout() -> RegistryFailure {

@@ -12,21 +12,25 @@ pub(crate) use v2::handle as v2;
 pub(crate) use v3::handle as v3;
 
 use super::caller::{Budget, BudgetShare, Caller};
+use super::formats::list_subjects;
 use super::{Gateway, Setup};
 use bytes::Bytes;
 use highwater_broker::node::Node;
+use highwater_codec::subject;
 use highwater_core::client::partitioner::Partitioner;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_rest::formats::RecordPart;
+use highwater_rest::formats::{RecordPart, schema_missing};
 use highwater_rest::topics::find_topic;
 use highwater_rest::write::{ProduceTarget, RecordDraft, RecordOutcome, STALLED_BYTES_MAX};
 use highwater_rest::{RestApiError, RestErrorCode};
 use producer::Producer;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A request that needs more memory is large: a worker parses it, and small requests do not queue behind it.
 const SMALL_BYTES_MAX: usize = 128 << 10;
@@ -47,6 +51,9 @@ const STREAMS_MIN: usize = 16;
 
 /// The size after which records without a key move to another partition, as with Java's `batch.size`.
 const STICKY_BYTES: usize = 16 << 10;
+
+/// The age at which the cached subjects of a topic are refreshed.
+const SUBJECTS_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The order of the key and the value in the arrays of parsed requests.
 const PARTS: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
@@ -79,6 +86,55 @@ struct DestinationCache {
 struct Destination {
     target: ProduceTarget,
     partitioner: Mutex<Partitioner>,
+    /// The topic's subjects, and when their last lookup started. `None` until a lookup has ended.
+    subjects: Mutex<Option<(Instant, Vec<String>)>>,
+}
+
+impl Destination {
+    /// Fails if the topic has a subject for `part`, whose readers would fail on the JSON or text in `drafts`.
+    async fn check_plain(
+        &self,
+        gateway: &Gateway,
+        caller: &Caller,
+        topic: &str,
+        part: RecordPart,
+        drafts: &[RecordDraft],
+    ) -> Result<(), RestApiError> {
+        if gateway.node.image().topic(SCHEMAS_TOPIC).is_none() {
+            return Ok(());
+        }
+        if self.claim_refresh() {
+            let started_at = Instant::now();
+            let listed = Box::pin(list_subjects(gateway, caller, topic)).await;
+            let mut cached = self.subjects.lock();
+            let (_, subjects) = cached.get_or_insert((started_at, Vec::new()));
+            if let Some(listed) = listed {
+                *subjects = listed;
+            }
+        }
+        if let Some((_, subjects)) = &*self.subjects.lock()
+            && let Some(name) = subject::find_for_topic(subjects, topic, part)
+            && drafts.iter().any(|draft| subject::lacks_schema_id(&draft.record, part))
+        {
+            let message = format!(
+                "The topic has the subject {name}, whose readers would fail on a {} without a schema. Send it with \
+                 its schema, or as binary data to store it as it is.",
+                part.name()
+            );
+            return Err(RestApiError { message, ..schema_missing(part) });
+        }
+        Ok(())
+    }
+
+    /// Whether this request must look up the subjects. Other requests use an old list in the meantime.
+    fn claim_refresh(&self) -> bool {
+        match &mut *self.subjects.lock() {
+            Some((started_at, _)) if started_at.elapsed() > SUBJECTS_AGE_MAX => *started_at = Instant::now(),
+            Some(_) => return false,
+            None => {}
+        }
+        true
+    }
 }
 
 impl Writer {
@@ -127,7 +183,7 @@ impl Writer {
             &image.topic_config(node.id(), node.static_config(), topic.id),
         )?;
         let partitioner = Mutex::new(Partitioner::new(STICKY_BYTES, node.clock().mono().as_nanos()));
-        let destination = Arc::new(Destination { target, partitioner });
+        let destination = Arc::new(Destination { target, partitioner, subjects: Mutex::default() });
         known.topics.insert(topic.id, destination.clone());
         Ok(destination)
     }
@@ -142,7 +198,7 @@ impl Writer {
         if drafts.is_empty() {
             return Vec::new();
         }
-        let Destination { target, partitioner } = destination;
+        let Destination { target, partitioner, .. } = destination;
         let chosen = target.choose_keyless_partition(&mut partitioner.lock(), bytes_of(&drafts));
         self.producer.send(target.assign(drafts, chosen, permit.num_permits()), permit.clone()).await
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use highwater_rest::formats::{RecordPart, SchemaChoice, requested_avro_json, schema_missing};
 use highwater_rest::write::v2::{self, ProduceBody, with_record_index};
 use highwater_rest::write::{RecordDraft, estimate_memory_bytes};
-use highwater_rest::{RestApiError, RestErrorCode, media};
+use highwater_rest::{EmbeddedFormat, RestApiError, RestErrorCode, media};
 use std::sync::Arc;
 
 pub(crate) async fn handle(
@@ -45,6 +45,11 @@ pub(crate) async fn handle(
     // The permission may have been revoked while the body was arriving.
     caller.check_write(&topic)?;
     let destination = destination(gateway, &caller, &topic).await?;
+    if format == EmbeddedFormat::Json {
+        for part in PARTS {
+            destination.check_plain(gateway, &caller, &topic, part, &drafts).await?;
+        }
+    }
     let check = {
         let caller = caller.clone();
         let destination = destination.clone();

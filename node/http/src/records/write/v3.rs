@@ -277,6 +277,12 @@ impl ProduceSession {
     ) -> Result<ParsedRecord, RestApiError> {
         self.caller.check_key(request.draft.record.key.as_deref())?;
         destination.target.check(&request.draft, now)?;
+        for part in PARTS {
+            if matches!(request.encodings[part as usize], PartEncoding::Plain("JSON" | "STRING")) {
+                let drafts = std::slice::from_ref(&request.draft);
+                destination.check_plain(&self.gateway, &self.caller, &self.topic, part, drafts).await?;
+            }
+        }
         for (part, encoded) in parts.into_iter().rev() {
             let (mut data, used) = Box::pin(encoded.register(&self.gateway, &self.caller)).await?;
             *data_of(&mut request.draft, part) = data.pop().flatten();

@@ -272,3 +272,17 @@ fn a_cached_schema_requires_read_permission_on_its_subject() {
         assert!(!hidden.to_string().contains("secret"), "{hidden}");
     }
 }
+
+#[test]
+fn a_topic_with_a_subject_takes_plain_data_only_as_binary() {
+    let broker = serve().start();
+    let user = User::of(&broker);
+    user.register("t-value", &json!({ "schema": position("") }));
+    let v2 = |record: Value| user.v2("application/json", &json!({ "records": [{ "value": null }, record] }));
+    assert_eq!(v2(json!({ "value": { "rider": 7 } })).refusal(), (422, 42202));
+    for kind in ["JSON", "STRING"] {
+        assert_eq!(user.v3(&json!({ "type": kind, "data": "7" })).refusal(), (422, 42202));
+    }
+    assert_eq!(user.v3(&json!({ "type": "BINARY", "data": "e30=" })).ok()["offset"], 0);
+    v2(json!({ "key": "k", "value": null })).ok();
+}
