@@ -11,3 +11,4 @@ pub mod export;
 pub mod filter;
 pub mod reader;
 pub mod record;
+pub mod sample;

@@ -5,7 +5,7 @@ use super::records::{self, PlacementCheck};
 use super::viewer::Viewer;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
-use highwater_client::{ConsumedRecord, Producer, ProducerOptions};
+use highwater_client::{ConsumedRecord, Producer, ProducerOptions, Topic};
 use highwater_core::batch::{Codec, Header};
 use highwater_core::client::producer::{NewRecord, Settings};
 use highwater_core::ids::PartitionIndex;
@@ -14,9 +14,11 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::text::format_name_list;
 use highwater_operations::CliError;
 use highwater_records::codec::{CodecOptions, DataFormat, EncodeError, Encoder, Encoders, RecordPart};
+use highwater_records::sample::TopicSample;
 use highwater_registry_client::{Deleted, RegistryError};
 use highwater_schema::frame::is_subject_of;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The delivery timeout is short, because the user is waiting in a dialog and can retry.
@@ -32,12 +34,12 @@ pub(super) struct SendRequest {
     #[serde(default)]
     placement_check: PlacementCheck,
     key: Option<String>,
+    /// Required, so that a forgotten or misspelt field does not send a tombstone.
+    #[serde(deserialize_with = "Option::deserialize")]
     value: Option<String>,
     headers: Option<Headers>,
-    /// Whether a key or value without an explicit subject uses the topic's default subject. Otherwise it is sent
-    /// unencoded, with a warning.
-    #[serde(default, rename = "usual_schemas")]
-    use_default_subjects: bool,
+    /// With `false`, a key or value without an explicit subject is sent unencoded, even if the topic has a subject.
+    usual_schemas: Option<bool>,
     /// The value's subject; empty for none.
     schema: Option<String>,
     schema_version: Option<i32>,
@@ -77,21 +79,13 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
     viewer
         .require(Operation::Write, Resource::topic(&request.topic))
         .inspect_err(|error| viewer.audit_denial("/api/records", error))?;
-    if request.value.is_none()
-        && let Some(name) = request.unknown.keys().next()
-    {
-        return Err(CliError::usage(format!(
-            "the field {name} is unknown, and without \"value\" the record would be a tombstone. \
-             `highwater produce --from-json` loads the lines of an export"
-        )));
-    }
     let topic = viewer.require_topic(Operation::Write, &request.topic).await?;
     records::check_partition(&topic, request.partition)?;
     let mut notes: Vec<_> =
         request.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {
-        key: encoder(viewer, &request, RecordPart::Key, &mut notes).await?,
-        value: encoder(viewer, &request, RecordPart::Value, &mut notes).await?,
+        key: encoder(viewer, &request, &topic, RecordPart::Key, &mut notes).await?,
+        value: encoder(viewer, &request, &topic, RecordPart::Value, &mut notes).await?,
         options: request.codec,
     };
     let headers = match request.headers {
@@ -108,8 +102,7 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
             headers: headers.into_iter().map(header).collect(),
         })
         .map_err(EncodeError::into_usage_error)?;
-    notes
-        .extend(request.placement_check.run(viewer, &topic, request.partition, record.key.as_deref()).await?);
+    notes.extend(request.placement_check.run(viewer, &topic, request.partition, &record).await?);
     let receipt = produce(viewer, &request.topic, request.partition, record).await?;
     let [key_schema, schema] = [encoders.key, encoders.value].map(|encoder| Some(encoder?.name));
     Ok(Receipt { schema, key_schema, notes, ..receipt })
@@ -143,6 +136,7 @@ pub(super) fn authorize_copy(viewer: &Viewer, topic: &str, route: &str) -> Resul
 async fn encoder(
     viewer: &Viewer,
     request: &SendRequest,
+    topic: &Arc<Topic>,
     part: RecordPart,
     notes: &mut Vec<String>,
 ) -> Result<Option<Encoder>, CliError> {
@@ -156,7 +150,9 @@ async fn encoder(
         return Ok(None);
     }
     let chosen = request.codec.subject(part, &request.topic, chosen.as_deref())?;
-    if chosen.is_none() && request.codec.format(part) != DataFormat::Auto {
+    if chosen.is_none()
+        && (request.codec.format(part) != DataFormat::Auto || request.usual_schemas == Some(false))
+    {
         return Ok(None);
     }
     let subject = chosen.clone().unwrap_or_else(|| part.subject(&request.topic));
@@ -170,16 +166,10 @@ async fn encoder(
         && part == RecordPart::Value
         && latest.as_ref().is_err_and(RegistryError::is_not_found)
     {
-        notes.extend(check_record_name_subjects(viewer, request).await?);
+        notes.extend(check_record_name_subjects(viewer, topic).await?);
     }
     let part = part.name();
     match latest {
-        Ok(_) if chosen.is_none() && !request.use_default_subjects => {
-            notes.push(format!(
-                "The {part} was sent without a schema, so readers of subject {subject} may fail. \"usual_schemas\": true encodes it."
-            ));
-            Ok(None)
-        }
         Ok(_) => {
             let encoder = Encoder::fetch(&schemas.registry, &subject, version, message.clone()).await?;
             encoder.check_rules()?;
@@ -188,7 +178,7 @@ async fn encoder(
         Err(error) if chosen.is_some() => Err(CliError::from(error).context(format!("subject {subject}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
         // A user with write permission could send the same record with any other client.
-        Err(error) if !error.affects_all_requests() || !request.use_default_subjects => {
+        Err(error) if !error.affects_all_requests() => {
             notes.push(format!("The {part} was sent without a schema. Subject {subject}: {error}"));
             Ok(None)
         }
@@ -198,12 +188,9 @@ async fn encoder(
     }
 }
 
-/// Checks for subjects of `TopicRecordNameStrategy`, whose readers would fail on plain JSON. If the request expects
-/// the topic's schema, the user must choose one of them. Otherwise returns a warning.
-async fn check_record_name_subjects(
-    viewer: &Viewer,
-    request: &SendRequest,
-) -> Result<Option<String>, CliError> {
+/// Fails if the topic's values use subjects that are named after record types, whose readers would fail on plain JSON.
+/// Returns a note if the subjects cannot be listed.
+async fn check_record_name_subjects(viewer: &Viewer, topic: &Arc<Topic>) -> Result<Option<String>, CliError> {
     let mut subjects = match viewer.schemas()?.registry.subjects(Deleted::Hidden).await {
         Ok(subjects) => subjects,
         Err(error) => {
@@ -212,19 +199,25 @@ async fn check_record_name_subjects(
             )));
         }
     };
-    subjects.retain(|subject| {
-        is_subject_of(subject, &request.topic, false) && viewer.can_describe_subject(subject)
-    });
-    let names = format_name_list(&subjects);
-    if subjects.is_empty() {
-        Ok(None)
-    } else if request.use_default_subjects {
-        Err(CliError::usage(format!(
-            "the topic has a subject for each record type: {names}. Choose one of them, or no schema"
-        )))
-    } else {
-        Ok(Some(format!("The value was sent without a schema, so readers of {names} may fail.")))
+    let should_sample = !subjects.is_empty() && viewer.allows(Operation::Read, Resource::topic(&topic.name));
+    subjects
+        .retain(|subject| is_subject_of(subject, &topic.name, false) && viewer.can_describe_subject(subject));
+    if !subjects.is_empty() {
+        return Err(CliError::usage(format!(
+            "the topic has a subject for each record type: {}. Choose one of them, or no schema",
+            format_name_list(&subjects)
+        )));
     }
+    if should_sample
+        && let Ok(sample) =
+            TopicSample::read(viewer.client()?, topic, None, TopicSample::SHORT_TIME_LIMIT).await
+        && let Some(id) = sample.value_schema()
+    {
+        return Err(CliError::usage(format!(
+            "the topic's newest values have schema {id}. Choose its subject, or no schema"
+        )));
+    }
+    Ok(None)
 }
 
 pub(super) async fn produce(

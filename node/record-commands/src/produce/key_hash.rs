@@ -1,10 +1,10 @@
-//! The hash with which `produce --repartition` maps keys to partitions.
+//! The hash with which `produce` maps keys to partitions.
 
 use clap::ValueEnum;
 use crc_fast::CrcAlgorithm;
 use highwater_core::client::partitioner::partition_for_key;
 
-/// A load must use the hash of the topic's other producers, or a key ends up in two partitions.
+/// The command must use the hash of the topic's other producers, or a key ends up in two partitions.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum KeyHash {
     Murmur2,

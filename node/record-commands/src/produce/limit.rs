@@ -64,13 +64,17 @@ pub(super) fn single_batch(record: &NewRecord, codec: Codec) -> bytes::Bytes {
     batch.build().bytes().clone()
 }
 
-/// Fetches the topic's settings. The map is empty if they are unavailable.
+/// Fetches the topic's settings. The map is empty if they are unavailable. It has `retention.ms` only if that counts
+/// from a record's timestamp, which Highwater's default, unlike Kafka's, does not.
 pub(super) async fn settings(topic: &str, cluster: &Client) -> ConfigMap {
     // A producer may lack this permission, and the broker would log the denied request.
     if is_denied_on_topic(cluster, topic, Operation::DescribeConfigs).await {
         return ConfigMap::new();
     }
-    let settings = topic_configs::describe(cluster, topic).await.unwrap_or_default();
+    let mut settings = topic_configs::describe(cluster, topic).await.unwrap_or_default();
+    if settings.iter().any(|setting| setting.name.starts_with("highwater.")) {
+        settings.retain(|setting| setting.name != "retention.ms" || setting.source != "default");
+    }
     settings.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect()
 }
 

@@ -1,40 +1,34 @@
-//! `produce --from-json`: fits the records of a dump to their new topic, and warns where they will not read as they did.
+//! `produce --from-json`: fits the records of a dump to their new topic, and fails where they would not read as they did.
 
 use super::ProduceArgs;
 use super::dump::{Dumped, DumpedPart};
 use super::key_order::{KeyOrderCheck, Origin};
 use super::placement::PlacementCheck;
 use super::rounding::{find_rounded, may_have_large_number};
+use super::schemas::subject_flag;
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::output::{count, note};
 use highwater_core::client::producer::{Lane, NewRecord};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_operations::CliError;
 use highwater_records::codec::{CodecOptions, DataFormat, Decoded, Decoder, Encoder, Encoders, RecordPart};
 use highwater_records::reader::TransactionState;
 use highwater_records::record::framed;
 use highwater_registry_client::SchemaResolver;
-use highwater_schema::frame::SchemaId;
 use serde_json::Value;
 use std::sync::Arc;
-
-/// The maximum number of missing schemas to report.
-const SCHEMAS_MAX: usize = 10;
 
 pub(super) struct Loading<'a> {
     args: &'a ProduceArgs,
     partitions: usize,
     placement: PlacementCheck,
     key_order: KeyOrderCheck,
-    /// Retention deletes records before this time. `None` if it deletes none, or after the warning was printed.
+    /// Retention deletes records before this time. `None` if it deletes none, or the user accepts that.
     expired_before: Option<Timestamp>,
     resolver: Arc<SchemaResolver>,
-    /// The schemas with which the registry could not decode a record.
-    missing: SortedSet<(RecordPart, SchemaId)>,
 }
 
 impl<'a> Loading<'a> {
@@ -55,7 +49,7 @@ impl<'a> Loading<'a> {
         }
         let deletes_by_time = keeps_times && setting("cleanup.policy").contains("delete");
         let expired_before = match setting("retention.ms").parse::<i64>() {
-            Ok(ms @ 0..) if deletes_by_time => {
+            Ok(ms @ 0..) if deletes_by_time && !args.force => {
                 Some(Timestamp(highwater_os::wall_time().0.saturating_sub(ms)))
             }
             _ => None,
@@ -67,7 +61,6 @@ impl<'a> Loading<'a> {
             key_order: KeyOrderCheck::default(),
             expired_before,
             resolver,
-            missing: SortedSet::new(),
         }
     }
 
@@ -84,7 +77,7 @@ impl<'a> Loading<'a> {
             Some(TransactionState::Open | TransactionState::Unknown) => {
                 return Err(CliError::new(
                     "its transaction was not known to be committed at the time of the dump\n  \
-                     either dump again with --isolation-level read_committed --wait-for-transactions 2m, and load \
+                     either dump again with --isolation-level read_committed, and load \
                      all of that into an empty topic, without --skip\n  \
                      or correct each such line of this dump: set \"transaction\" to \"aborted\" to omit the record, or \
                      remove that field to send it",
@@ -99,30 +92,23 @@ impl<'a> Loading<'a> {
         let partition = self.partition(partition)?;
         self.encode(&mut record, RecordPart::Key, &key, encoders).await?;
         self.encode(&mut record, RecordPart::Value, &value, encoders).await?;
-        if self.expired_before.take_if(|before| (0..before.0).contains(&record.timestamp.0)).is_some() {
-            note(format!(
-                "some records are older than retention.ms of {0}, so they may be deleted within minutes\n  \
-                 `highwater topic alter {0} --config retention.ms=-1` keeps them",
+        if self.expired_before.is_some_and(|before| (0..before.0).contains(&record.timestamp.0)) {
+            return Err(CliError::new(format!(
+                "it is older than retention.ms of {0}, so it may be deleted within minutes\n  \
+                 `highwater topic alter {0} --config retention.ms=-1` keeps it; --force loads it anyway",
                 self.args.topic
-            ));
+            )));
         }
         if let Some(dumped) = partition.filter(|_| self.args.partition.is_none()) {
             self.placement.observe(record.key.as_deref(), dumped);
         }
         record.headers.extend_from_slice(&self.args.headers);
-        let partition = partition.or_else(|| self.hashed_partition(&record));
         Ok(Some((record, partition)))
     }
 
-    /// Returns the partition that `--key-hash` gives the encoded `record`. Without one, the producer chooses.
-    fn hashed_partition(&self, record: &NewRecord) -> Option<i32> {
-        let partitions = i32::try_from(self.partitions).ok().filter(|count| *count > 0)?;
-        Some(self.args.key_hash?.partition(record.key.as_deref()?, partitions))
-    }
-
-    /// Returns a warning if the records so far appear to come from a topic with fewer partitions.
-    pub(super) fn placement_warning(&self) -> Option<String> {
-        self.placement.warning(&self.args.topic)
+    /// Fails if the records so far appear to come from a topic with fewer partitions.
+    pub(super) fn check_placement(&self) -> Result<(), CliError> {
+        if self.args.force { Ok(()) } else { self.placement.check(&self.args.topic) }
     }
 
     const fn ignores_dumped_partitions(&self) -> bool {
@@ -148,7 +134,7 @@ impl<'a> Loading<'a> {
 
     /// Encodes a part as the flags request. Without such a flag, checks that its bytes agree with its dumped JSON.
     async fn encode(
-        &mut self,
+        &self,
         record: &mut NewRecord,
         part: RecordPart,
         dumped: &DumpedPart<'_>,
@@ -205,7 +191,7 @@ impl<'a> Loading<'a> {
         let Some(Decoded { json: Ok(stored), .. }) = decoded else { return Ok(()) };
         let Some((exact, rounded)) = find_rounded(&stored, json) else { return Ok(()) };
         let name = part.name();
-        let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
+        let flag = subject_flag(part);
         Err(CliError::new(format!(
             "{name}_decoded has {rounded} where the original has {exact}: a tool has probably rounded it\n  \
              restore the number, or edit the dump with a tool that keeps large integers, such as Python\n  \
@@ -255,7 +241,7 @@ impl<'a> Loading<'a> {
     /// Rejects bytes that do not decode to the dumped `json`. Either the user has edited it, or the id means another
     /// schema in this registry.
     async fn check_unedited(
-        &mut self,
+        &self,
         record: &ConsumedRecord,
         part: RecordPart,
         dumped: &DumpedPart<'_>,
@@ -271,7 +257,7 @@ impl<'a> Loading<'a> {
             Err(error) => error.to_string(),
         };
         let name = part.name();
-        let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
+        let flag = subject_flag(part);
         let cause_and_flag = match decoded.schema.map(|schema| schema.id) {
             None => format!("it was edited\n  --{name}-format {format}"),
             Some(id) if decoded.json.is_ok() => {
@@ -280,13 +266,11 @@ impl<'a> Loading<'a> {
                 )
             }
             Some(id) => {
-                if self.missing.len() < SCHEMAS_MAX && self.missing.insert((part, id)) {
-                    note(format!(
-                        "{name}s with schema {id} are sent as their bytes were, and this cluster's registry cannot decode them\n  \
-                         `highwater schema import` copies schemas with their ids; {flag} SUBJECT encodes {name}_decoded instead"
-                    ));
-                }
-                return Ok(());
+                return Err(CliError::new(format!(
+                    "its {name} has schema {id}, and this cluster's registry cannot decode it: {difference}\n  \
+                     `highwater schema import` copies schemas with their ids; {flag} SUBJECT encodes {name}_decoded \
+                     instead; --{name}-format raw sends the bytes as they are"
+                )));
             }
         };
         Err(CliError::new(format!(

@@ -1,5 +1,6 @@
 //! `highwater produce`: lines of standard input or a file become records.
 
+mod conventions;
 mod dry_run;
 mod dump;
 mod input;
@@ -16,6 +17,7 @@ mod tally;
 use crate::interruption::{IgnoredSigint, Interruption, run_interruptible};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use conventions::Conventions;
 use dry_run::DryRun;
 use highwater_client::{Acks, ClientError, Producer, ProducerOptions};
 use highwater_command_support::connect::ConnectArgs;
@@ -63,6 +65,9 @@ not apply with --acks 1 or --acks 0.
 If a record is too large for the topic, the command reports the record and skips it. If a record is rejected for any \
 other reason, such as a full disk, the command stops and prints where to resume.
 
+If the topic has a schema, the command refuses keys or values without one; --key-format raw and --value-format raw \
+send them anyway.
+
 With --schema or --from-json, the command skips blank lines and stops at the first invalid line.
 
 By default, --from-json sends the original bytes of each key and value, including their schema ids. The input can also \
@@ -102,10 +107,14 @@ pub struct ProduceArgs {
     /// With --from-json, choose each record's partition from its key, and ignore the partition number in the input
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
-    /// With --repartition, hash keys as the topic's producers do. Java clients and this command default to murmur2,
-    /// and librdkafka clients to crc32
-    #[arg(long, value_name = "HASH", requires = "repartition")]
+    /// Hash keys as the topic's producers do. Java clients and this command default to murmur2, and librdkafka
+    /// clients to crc32. With --from-json, a line's own partition takes precedence unless you add --repartition
+    #[arg(long, value_name = "HASH", conflicts_with = "partition")]
     key_hash: Option<KeyHash>,
+    /// With --from-json, accept records that are older than the topic's retention.ms, and a dump that seems to come
+    /// from a topic with fewer partitions
+    #[arg(long, requires = "from_json")]
+    force: bool,
     /// Skip the first N records of the input. By default, each line is one record. With N:CHECKSUM, which a stopped
     /// run prints, send nothing if those records have changed
     #[arg(long, value_name = "N", default_value = "0", value_parser = Position::parse, conflicts_with = "raw", hide_default_value = true)]
@@ -239,6 +248,7 @@ async fn produce(
     let loading = resolver.map(|resolver| Loading::new(args, partitions, &settings, resolver));
     let dry_run =
         if args.dry_run { Some(DryRun::new(&cluster, &args.topic, &settings).await?) } else { None };
+    let conventions = Conventions::read(args, &cluster, &settings, &encoders).await?;
     let producer = Producer::new(cluster.clone(), options(args, limit)).await;
     let producer = producer
         .map_err(|error| CliError::call(format!("no producer id for writing to {}", args.topic), &error))?;
@@ -256,6 +266,8 @@ async fn produce(
         dry_run,
         loading,
         encoders,
+        conventions,
+        partitions: i32::try_from(partitions).unwrap_or(i32::MAX),
         limit,
         producer: &producer,
         in_flight,
@@ -264,7 +276,7 @@ async fn produce(
     };
     let mut stats = InputStats::default();
     let sent = send_until_interrupted(args, input, &mut pipeline, &mut stats, &bar, interruption).await;
-    let placement_warning = pipeline.loading.as_ref().and_then(Loading::placement_warning);
+    let placement = pipeline.loading.as_ref().map_or(Ok(()), Loading::check_placement);
     // Closes the tally's channel.
     drop(pipeline);
     tokio::select! {
@@ -275,10 +287,10 @@ async fn produce(
     bar.finish_and_clear();
     let tally =
         tally.await.map_err(|error| CliError::new(format!("deliveries were not counted: {error}")))?;
-    if let Some(warning) = placement_warning {
-        note(warning);
-    }
-    conclude(args, sent.map(|()| stats), tally.summary(&args.topic, started.elapsed()))
+    let summary = tally.summary(&args.topic, started.elapsed());
+    // Only the whole input shows its partition count, and this error must not hide where to resume.
+    let sent = if summary.error.is_none() { sent.and(placement) } else { sent };
+    conclude(args, sent.map(|()| stats), summary)
 }
 
 async fn flush(args: &ProduceArgs, producer: &Producer<Route>, cluster: &Client) {
@@ -411,6 +423,8 @@ struct Pipeline<'a> {
     dry_run: Option<DryRun>,
     loading: Option<Loading<'a>>,
     encoders: Encoders,
+    conventions: Conventions,
+    partitions: i32,
     limit: Limit,
     producer: &'a Producer<Route>,
     in_flight: mpsc::Sender<tally::Sent>,
@@ -514,18 +528,24 @@ impl Pipeline<'_> {
         stats: &mut InputStats,
     ) -> Result<Option<(NewRecord, Option<i32>)>, CliError> {
         let is_blank = line.trim_ascii().is_empty();
-        match &mut self.loading {
-            Some(_) if is_blank => Ok(None),
+        let (record, partition) = match &mut self.loading {
+            Some(_) if is_blank => return Ok(None),
             Some(loading) => {
-                let loaded = loading.record(&line, &self.encoders).await?;
-                stats.aborted += u64::from(loaded.is_none());
-                Ok(loaded)
+                let Some(loaded) = loading.record(&line, &self.encoders).await? else {
+                    stats.aborted += 1;
+                    return Ok(None);
+                };
+                loaded
             }
             None => match record(args, line) {
-                record if is_blank && self.encoders.needs_value(&record) => Ok(None),
-                record => Ok(Some((self.encoders.encode(record).map_err(CliError::new)?, args.partition))),
+                record if is_blank && self.encoders.needs_value(&record) => return Ok(None),
+                record => (self.encoders.encode(record).map_err(CliError::new)?, args.partition),
             },
-        }
+        };
+        let partition =
+            partition.or_else(|| Some(args.key_hash?.partition(record.key.as_deref()?, self.partitions)));
+        self.conventions.check(&record, partition)?;
+        Ok(Some((record, partition)))
     }
 
     async fn send(

@@ -5,6 +5,7 @@
 
 use highwater_command_support::output::count;
 use highwater_core::client::partitioner::partition_for_key;
+use highwater_operations::CliError;
 
 /// Compares the dumped partition numbers with the partitions that a producer would choose in the target topic.
 pub(super) struct PlacementCheck {
@@ -29,16 +30,18 @@ impl PlacementCheck {
         self.misplaced_records += u64::from(is_misplaced);
     }
 
-    pub(super) fn warning(&self, topic: &str) -> Option<String> {
+    pub(super) fn check(&self, topic: &str) -> Result<(), CliError> {
         let Self { partitions, highest_partition, misplaced_records } = *self;
-        (misplaced_records > 0 && highest_partition + 1 < partitions).then(|| {
-            let misplaced = count(misplaced_records, "record", "records");
-            format!(
-                "keys may be split over two partitions: {topic} has {partitions} partitions, but the input uses none \
-                 above partition {highest_partition}\n  \
-                 Kafka's default partitioner would choose another partition for {misplaced}\n  \
-                 if the dumped topic has another partition count, load into an empty topic with --repartition"
-            )
-        })
+        if misplaced_records == 0 || highest_partition + 1 == partitions {
+            return Ok(());
+        }
+        let misplaced = count(misplaced_records, "record", "records");
+        Err(CliError::new(format!(
+            "keys may be split over two partitions: {topic} has {partitions} partitions, but the input uses none \
+             above partition {highest_partition}\n  \
+             Kafka's default partitioner would choose another partition for {misplaced}\n  \
+             if the dumped topic has another partition count, load into an empty topic with --repartition; otherwise \
+             --force accepts this"
+        )))
     }
 }

@@ -96,6 +96,11 @@ impl SchemaArgs {
     }
 }
 
+/// Returns the flag that names the subject of `part`.
+pub(super) fn subject_flag(part: RecordPart) -> &'static str {
+    if part == RecordPart::Key { "--key-schema" } else { "--schema" }
+}
+
 /// Returns the length of the JSON document at the start of `line`. A JSON key may contain the key separator.
 pub(super) fn document_bytes(line: &[u8]) -> usize {
     if !matches!(line.first(), Some(b'{' | b'[' | b'"')) {

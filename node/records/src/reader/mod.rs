@@ -63,6 +63,17 @@ pub struct ReaderOptions {
     pub skip_damaged: bool,
 }
 
+impl ReaderOptions {
+    /// A page needs few records from each of possibly many partitions.
+    pub const PAGE: Self = Self {
+        isolation: Isolation::ReadUncommitted,
+        fetch_bytes_max: 1 << 20,
+        partition_bytes_max: 256 << 10,
+        stall_timeout: Some(Duration::from_secs(5)),
+        skip_damaged: true,
+    };
+}
+
 impl Default for ReaderOptions {
     fn default() -> Self {
         let ConsumerOptions { fetch_bytes_max, partition_bytes_max, .. } = ConsumerOptions::default();

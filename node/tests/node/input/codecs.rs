@@ -186,3 +186,26 @@ fn a_dry_run_applies_the_rules_of_the_topic() {
     broker.run_with("produce __consumer_offsets -K : --dry-run", b"k:v").assert_exit(1, &["internal topic"]);
     assert_eq!(broker.run("consume keyed").ok(), "");
 }
+
+#[test]
+fn a_topic_with_a_schema_refuses_plain_data() {
+    let json = br#"{"n":1}"#;
+    for (subject, flag) in
+        [("t-value", "--value-format"), ("t-Order", "--value-format"), ("t-key", "--key-format")]
+    {
+        let broker = start();
+        register(&broker, subject, "Order", &json!({ "n": "int" }));
+        broker.run_with("produce t -k k", json).assert_exit(1, &[subject, flag]);
+        broker.run_with("produce t --from-json", br#"{"key":"k","value":1}"#).assert_exit(1, &[subject]);
+        assert_eq!(broker.run("consume t").ok(), "");
+        broker.run_with(&format!("produce t -k k {flag} raw"), json).ok();
+        broker.run_with("produce copy -k k", json).ok();
+    }
+
+    // Only the records show that the topic uses this subject.
+    let broker = start();
+    register(&broker, "Order", "Order", &json!({ "n": "int" }));
+    broker.run_with("produce t --schema Order", json).ok();
+    broker.run_with("produce t", json).assert_exit(1, &["schema 1", "--schema SUBJECT"]);
+    broker.run_with("produce t -k k -Z", b"\n").ok();
+}

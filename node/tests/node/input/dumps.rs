@@ -22,9 +22,17 @@ fn a_dump_round_trips_unchanged() {
     broker
         .run_with("produce narrow --from-json", DUMP.as_bytes())
         .assert_exit(1, &["partition 1", "--repartition"]);
-    broker
-        .run_with("produce narrow --from-json --repartition", DUMP.as_bytes())
-        .assert_exit(0, &["retention.ms"]);
+}
+
+#[test]
+fn a_load_that_an_explicit_retention_would_delete_needs_force() {
+    let broker = Broker::start();
+    broker.run("topic create unset --partitions 2").ok();
+    broker.run_with("produce unset --from-json", DUMP.as_bytes()).ok();
+    broker.run("topic create t --partitions 2 --config retention.ms=86400000").ok();
+    broker.run_with("produce t --from-json", DUMP.as_bytes()).assert_exit(1, &["retention.ms", "--force"]);
+    assert_eq!(broker.run("consume t").ok(), "");
+    broker.run_with("produce t --from-json --force", DUMP.as_bytes()).ok();
 }
 
 #[test]
@@ -49,7 +57,7 @@ fn a_load_that_merges_partitions_refuses_to_reorder_a_key() {
 }
 
 #[test]
-fn a_load_into_more_partitions_warns_of_split_keys() {
+fn a_load_into_more_partitions_fails_for_split_keys() {
     let broker = Broker::start();
     broker.run("topic create t --partitions 2").ok();
     broker.run("topic create wide --partitions 5").ok();
@@ -58,9 +66,9 @@ fn a_load_into_more_partitions_warns_of_split_keys() {
     let dump = broker.run("consume t --json").out;
     let load = |target: &str| broker.run_with(&format!("produce {target} --from-json"), dump.as_bytes());
     for target in ["wide --dry-run", "wide"] {
-        load(target).assert_exit(0, &["keys may be split", "5 partitions", "--repartition"]);
+        load(target).assert_exit(1, &["keys may be split", "5 partitions", "--repartition", "--force"]);
     }
-    for target in ["t", "wide --repartition", "wide --partition 0"] {
+    for target in ["t", "wide --repartition", "wide --partition 0", "wide --force"] {
         let loaded = load(target);
         assert_eq!((loaded.code, loaded.err.as_str()), (Some(0), ""), "{target}");
     }
@@ -132,9 +140,9 @@ fn records_with_schemas_keep_their_bytes_or_are_reencoded() {
     other
         .run_with("produce t --from-json", dump.as_bytes())
         .assert_exit(1, &["schema 1", "--schema SUBJECT"]);
-    start(&[])
-        .run_with("produce t --from-json", dump.as_bytes())
-        .assert_exit(0, &["schema 1", "schema import"]);
+    let empty = start(&[]);
+    empty.run_with("produce t --from-json", dump.as_bytes()).assert_exit(1, &["schema 1", "schema import"]);
+    empty.run_with("produce t --from-json --value-format raw", dump.as_bytes()).ok();
 }
 
 #[test]

@@ -95,3 +95,22 @@ fn truncated_input_reports_how_many_records_were_delivered() {
     broken.assert_exit(1, &["damaged UTF-16", "records of the input reached t before that"]);
     assert!(!values(&broker, "t").is_empty());
 }
+
+#[test]
+fn a_tombstone_does_not_miss_the_partition_of_its_key() {
+    let broker = Broker::start();
+    broker.run("topic create t --partitions 4").ok();
+    broker.run("topic create compacted --partitions 4 --config cleanup.policy=compact").ok();
+    // CRC32 places k2 in partition 3, and murmur2 in partition 1.
+    for topic in ["t", "compacted"] {
+        broker.run_with(&format!("produce {topic} -K : --key-hash crc32"), b"k2:v").ok();
+    }
+    for (flags, line) in [("t -Z", "k2:"), ("t -Z --dry-run", "k2:"), ("compacted", "k2:new")] {
+        broker
+            .run_with(&format!("produce -K : {flags}"), line.as_bytes())
+            .assert_exit(1, &["--key-hash crc32"]);
+    }
+    broker.run_with("produce t -K : -Z --key-hash crc32", b"k2:").ok();
+    assert_eq!(broker.run("consume t --format %p:%S,").ok(), "3:1,3:-1,");
+    broker.run_with("produce t -K :", b"k2:an event").ok();
+}

@@ -137,14 +137,18 @@ fn an_edit_keeps_the_schema_id_and_all_unedited_bytes() {
 #[test]
 fn a_key_does_not_silently_miss_its_partition() {
     let node = Node::with_partitions(2);
-    let checked = json!({ "topic": "t", "key": "k", "placement_check": "refuse" });
+    let checked = json!({ "topic": "t", "key": "k", "value": "v", "placement_check": "refuse" });
     let hashed = node.post("records", &checked)["partition"].as_i64().unwrap();
     assert_eq!(node.post("records", &checked)["partition"], hashed);
     node.load([json!({ "partition": 1 - hashed, "key": "k", "value": "v" })]);
     assert!(node.post("records", &checked)["error"].to_string().contains("Choose a partition"));
-    let warned = node.post("records", &json!({ "topic": "t", "key": "k", "placement_check": "warn" }));
+    let warned =
+        node.post("records", &json!({ "topic": "t", "key": "k", "value": null, "placement_check": "warn" }));
     assert!(warned["notes"].to_string().contains("murmur2"));
-    let unchecked = node.post("records", &json!({ "topic": "t", "key": "k" }));
+    let tombstone = node.post("records", &json!({ "topic": "t", "key": "k", "value": null }));
+    assert_error(&tombstone, "Choose a partition");
+    assert_error(&node.post("records", &json!({ "topic": "t", "key": "k" })), "missing field `value`");
+    let unchecked = node.post("records", &json!({ "topic": "t", "key": "k", "value": "v" }));
     assert_eq!(unchecked["partition"], hashed);
     assert!(!unchecked["notes"].to_string().contains("murmur2"));
     let route = format!("send-edited?topic=t&partition={}&offset=0", 1 - hashed);
@@ -261,4 +265,14 @@ fn likely_mistakes_are_explained() {
     }
     let reset = json!({ "group": "g", "to": "to-earliest" });
     assert_error(&node.post("actions/reset-offsets", &reset), "choose a topic");
+}
+
+#[test]
+fn plain_json_is_refused_if_only_the_records_show_a_schema() {
+    let node = Node::with_partitions(1);
+    let order = r#"{"item":"a","tip":1}"#;
+    node.broker.run_with("schema register Order -", ORDER.as_bytes()).ok();
+    node.broker.run_with("produce t --schema Order", order.as_bytes()).ok();
+    assert_error(&node.post("records", &json!({ "topic": "t", "value": order })), "schema 1");
+    assert_eq!(node.post("records", &json!({ "topic": "t", "value": order, "schema": "" }))["offset"], 1);
 }

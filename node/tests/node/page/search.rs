@@ -26,7 +26,9 @@ impl Node {
 
     pub(super) fn load(&self, records: impl IntoIterator<Item = Value>) {
         let lines: Vec<_> = records.into_iter().map(|record| record.to_string()).collect();
-        self.broker.run_with("produce t --from-json", lines.join("\n").as_bytes()).ok();
+        self.broker
+            .run_with("produce t --from-json --force --value-format raw", lines.join("\n").as_bytes())
+            .ok();
     }
 
     /// Sends a request, and reads only the head of the response.
@@ -250,7 +252,6 @@ fn a_record_is_produced_with_its_topics_schema_or_resent_unchanged() {
     };
     let send = |mut sent: Value| {
         sent["topic"] = "t".into();
-        sent["usual_schemas"] = true.into();
         node.post("records", &sent)
     };
     let headers = json!([{ "key": "z", "value_base64": "/w==" }, { "key": "z", "value": null }]);
@@ -260,7 +261,12 @@ fn a_record_is_produced_with_its_topics_schema_or_resent_unchanged() {
     assert_eq!(again["offset"], 1);
     assert_eq!(stored(again), binary);
 
-    assert!(send(json!({ "key": "k", "vaule": "x" }))["error"].as_str().unwrap().contains("tombstone"));
+    assert!(
+        send(json!({ "key": "k", "vaule": "x" }))["error"]
+            .as_str()
+            .unwrap()
+            .contains("missing field `value`")
+    );
     let order =
         stored(send(json!({ "value": r#"{"item":"a","tip":1}"#, "headers": [["z", "1"], ["a", "2"]] })));
     assert_eq!(order["value"], "\0\0\0\0\u{1}\u{2}a\u{2}");
@@ -282,10 +288,9 @@ fn a_record_is_produced_with_its_topics_schema_or_resent_unchanged() {
 
     let misplaced = node.post("records?value_format=long", &json!({ "topic": "t", "value": "5" }));
     assert!(misplaced["error"].as_str().unwrap().contains("body"));
-    let without_schema = node.post("records", &json!({ "topic": "t", "value": "plain" }));
-    assert!(without_schema["notes"].to_string().contains("readers of subject t-value may fail"));
+    let without_schema = send(json!({ "value": "plain", "usual_schemas": false }));
     assert_eq!(stored(without_schema)["value"], "plain");
 
-    node.broker.run_with("produce t --raw -z zstd", &b"x".repeat(2 << 20)).ok();
+    node.broker.run_with("produce t --raw --value-format raw -z zstd", &b"x".repeat(2 << 20)).ok();
     assert_eq!(node.post("send-again?topic=t&partition=0&offset=6", &json!({}))["offset"], 7);
 }

@@ -76,8 +76,8 @@ pub(in crate::page) async fn send_edited(
     };
     // The original's producer may use another partitioner, and equal keys must stay in one partition.
     let partition = request.target_partition.or((key == original.key).then_some(position.partition));
-    let note = request.placement_check.run(viewer, &topic, partition, key.as_deref()).await?;
     let record = NewRecord { timestamp: Clock::wall(), key, value, headers };
+    let note = request.placement_check.run(viewer, &topic, partition, &record).await?;
     let mut receipt = produce::produce(viewer, &position.topic, partition, record).await?;
     receipt.notes.extend(note);
     Ok(receipt)

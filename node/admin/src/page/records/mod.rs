@@ -17,7 +17,6 @@ pub(super) use preview::{Previewer, preview};
 pub(super) use query::{OpenQuery, RecordQuery, check_partition};
 
 use super::viewer::Viewer;
-use highwater_core::replica::Isolation;
 use highwater_input::position::EndPosition;
 use highwater_operations::CliError;
 use highwater_records::reader::{
@@ -31,14 +30,7 @@ use std::time::Duration;
 /// How long a page searches for matches. Its cursor continues the search.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A page needs few records from each of possibly many partitions.
-pub(super) const PAGE_OPTIONS: ReaderOptions = ReaderOptions {
-    isolation: Isolation::ReadUncommitted,
-    fetch_bytes_max: 1 << 20,
-    partition_bytes_max: 256 << 10,
-    stall_timeout: Some(Duration::from_secs(5)),
-    skip_damaged: true,
-};
+pub(super) const PAGE_OPTIONS: ReaderOptions = ReaderOptions::PAGE;
 
 /// The response of `GET /api/records`.
 #[derive(Debug, Serialize)]

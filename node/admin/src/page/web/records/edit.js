@@ -216,5 +216,5 @@ export function openEditDialog(record, codec, listener) {
 function copyCommand({ topic, partition, offset }) {
   const range = ["--partition", `${partition}`, "--from", `${offset}`, "--until", `${BigInt(offset) + 1n}`];
   const consume = commandText(wordsOn("consume", [topic], [...range, "--json"]));
-  return `${consume} | jq -c 'del(.timestamp)' | ${commandText(wordsOn("produce", [topic], ["--from-json"]))}`;
+  return `${consume} | jq -c 'del(.timestamp)' | ${commandText(wordsOn("produce", [topic], ["--from-json", "--partition", `${partition}`]))}`;
 }

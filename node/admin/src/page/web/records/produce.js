@@ -97,7 +97,6 @@ export function openProduceDialog(query, listener) {
     postJson("records", {
       topic,
       placement_check: "refuse",
-      usual_schemas: true,
       partition: partition.value ? partition.valueAsNumber : null,
       key: key.value || null,
       value: value.disabled ? null : value.value,
