@@ -27,7 +27,7 @@ pub fn parse_ago(text: &str) -> Result<Timestamp, InputError> {
 
 /// Parses a duration such as `500ms`, `2 days` or `PT30M`. A number without a unit counts seconds, and a day has
 /// 24 hours.
-fn parse_duration(text: &str) -> Result<Duration, InputError> {
+pub fn parse_duration(text: &str) -> Result<Duration, InputError> {
     let trimmed = text.trim();
     // jiff would read the comma of `1,500 ms` as a decimal separator.
     let (number, unit) = trimmed.split_at(trimmed.find(char::is_alphabetic).unwrap_or(trimmed.len()));

@@ -17,7 +17,7 @@ use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_input::datetime::parse_positive_duration;
+use highwater_input::datetime::parse_duration;
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -25,17 +25,11 @@ use highwater_operations::groups::committed;
 use highwater_operations::offsets::PartitionName;
 use highwater_records::codec::CodecOptions;
 use highwater_records::filter::{Filter, Selector, TimeRange};
-use highwater_records::reader::{
-    OffsetRanges, Order, PageQuery, ReaderOptions, RecordReader, RecordStream, ResolvedRange, offset_count,
-    partitions_of,
-};
+use highwater_records::reader::{OffsetRanges, ReaderOptions, RecordReader, RecordStream, partitions_of};
 use printer::Printer;
 use reading::Reading;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How long the command looks for earlier timestamps after the position of `--until`.
-const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `highwater consume`.
 #[derive(Debug, Args)]
@@ -49,7 +43,7 @@ const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
       reads as a member of a group, and commits the offsets of what it printed
   highwater consume orders --from '1h ago' --json | jq .value
   highwater consume orders --from '2h ago' --until '1h ago' --where customer.city=Paris
-  highwater consume orders --isolation-level read_committed --wait-for-transactions 2m --json >orders.jsonl
+  highwater consume orders --json >orders.jsonl
       dumps the topic; `highwater produce --from-json` loads it
 
 With --group, records can be delivered twice: if the command cannot write its output, for example because a pipe has \
@@ -87,8 +81,8 @@ pub struct ConsumeArgs {
     /// value must be `earliest` or `latest`, and applies only to partitions that have no committed offset
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = position::parse_start)]
     from: Option<LogPosition>,
-    /// Stop reading each partition before this offset or time. Given a time, the command stops before the first record
-    /// whose timestamp is at or after that time
+    /// Stop reading each partition before this offset or time. A time implies --by-timestamp, except with --group,
+    /// --tail or --from -N, which stop before the first record whose timestamp is at or after that time
     #[arg(long, value_name = "WHERE", conflicts_with = "follow", allow_hyphen_values = true, value_parser = position::parse_end)]
     until: Option<EndPosition>,
     /// Check every record's timestamp, and print only the records between the --from and --until times. Timestamps can
@@ -111,15 +105,15 @@ pub struct ConsumeArgs {
     #[arg(short, long)]
     group: Option<String>,
     /// Whether to read records whose transaction has not committed. `read_committed` skips the records of aborted
-    /// transactions, and stops before the first open transaction
-    #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
+    /// transactions, and waits for open ones
+    #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
-    /// With `read_committed`, first wait this long at most for the transactions that are open now, so that the output
-    /// includes the committed records after them. If one stays open, the command prints no records and exits with 1
-    #[arg(long, value_name = "TIME", conflicts_with = "follow", value_parser = parse_positive_duration)]
-    wait_for_transactions: Option<Duration>,
-    /// Skip records that cannot be read because they are damaged on a broker's disk, or were deleted while the command
-    /// was running. The command prints the skipped offsets on standard error
+    /// With `read_committed`, first wait this long at most for the transactions that are open now. If one stays open,
+    /// the command prints no records and exits with 1. With 0, it prints only the records before an open transaction
+    #[arg(long, value_name = "TIME", default_value = "10s", conflicts_with = "follow", value_parser = parse_duration)]
+    wait_for_transactions: Duration,
+    /// Accept an output that lacks records: those that are damaged on a broker's disk, were deleted before they were
+    /// read, or cannot be decoded for a filter. The command reports them on standard error
     #[arg(long)]
     skip_lost: bool,
     /// Print each record using this template, in which `%k` stands for the key and `%v` for the value.
@@ -166,9 +160,6 @@ pub fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
             "--by-timestamp needs a time in --from or --until, and does not work with --from -N",
         ));
     }
-    if args.wait_for_transactions.is_some() && args.reader_options().isolation != Isolation::ReadCommitted {
-        return Err(CliError::usage("--wait-for-transactions needs --isolation-level read_committed"));
-    }
     args.connect.run(|cluster| async move { consume(args, output, cluster).await })
 }
 
@@ -183,22 +174,22 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
     let reader = RecordReader::new(cluster.clone(), &topics, args.reader_options());
     let start = if args.group.is_some() { LogPosition::Earliest } else { args.start() };
     let resolve = async || reader.resolve(&partitions, start, args.end()).await;
-    let range = match args.wait_for_transactions {
-        Some(timeout) => open_transactions::wait(resolve, timeout).await?,
-        None => resolve().await.inspect(|range| open_transactions::warn(args, range))?,
+    let range = if args.follow || args.wait_for_transactions.is_zero() {
+        resolve().await.inspect(open_transactions::report)?
+    } else {
+        open_transactions::wait(resolve, args.wait_for_transactions).await?
     };
     range.notes.iter().for_each(note);
-    let mut stream = args.stream(&reader, &range.offsets);
-    if let Some(group) = &args.group {
+    let committed = match &args.group {
         // If this lookup fails, the read reports the cause.
-        let committed = committed::offsets_in_known_topics(&cluster, group).await.unwrap_or_default();
-        warn_of_deleted_records(group, &range.offsets, &committed);
-        if args.from.is_none() {
-            added_partitions(partitions, &committed)
-                .for_each(|partition| stream.consumer().add_partition(partition));
-        }
-    } else if matches!(args.end(), EndPosition::Time(_)) {
-        warn_of_unordered_timestamps(&reader, &range, args.times()).await?;
+        Some(group) => committed::offsets_in_known_topics(&cluster, group).await.unwrap_or_default(),
+        None => SortedMap::new(),
+    };
+    check_deleted_records(args, &range.offsets, &committed)?;
+    let mut stream = args.stream(&reader, &range.offsets);
+    if args.from.is_none() {
+        added_partitions(partitions, &committed)
+            .for_each(|partition| stream.consumer().add_partition(partition));
     }
     Reading::new(args, reader, stream, selector, decoding, printer).run().await
 }
@@ -219,9 +210,16 @@ impl ConsumeArgs {
         }
     }
 
+    /// Whether each record's own timestamp decides. Stopping at the position of a time would omit the earlier records
+    /// that follow a later one. A group can only commit a position, and `-N` counts back from one.
+    fn selects_by_timestamp(&self) -> bool {
+        let needs_position = self.group.is_some() || matches!(self.start(), LogPosition::BeforeEnd(_));
+        self.by_timestamp || (matches!(self.until, Some(EndPosition::Time(_))) && !needs_position)
+    }
+
     fn end(&self) -> EndPosition {
         match self.until.unwrap_or_default() {
-            EndPosition::Time(_) if self.by_timestamp => EndPosition::Latest,
+            EndPosition::Time(_) if self.selects_by_timestamp() => EndPosition::Latest,
             end => end,
         }
     }
@@ -232,7 +230,7 @@ impl ConsumeArgs {
 
     /// Returns `None` if every record is printed. The filter decodes records even if the output has their bytes.
     fn selector(&self, decoding: Option<&Decoding>, cluster: &Client) -> Result<Option<Selector>, CliError> {
-        if self.filter.is_empty() && !self.by_timestamp {
+        if self.filter.is_empty() && !self.selects_by_timestamp() {
             return Ok(None);
         }
         let decoder = match decoding {
@@ -240,8 +238,17 @@ impl ConsumeArgs {
             None if self.raw => None,
             None => Some(self.registry.decoding(&self.connect, cluster, self.codec)?.decoder),
         };
-        let times = if self.by_timestamp { self.times() } else { TimeRange::default() };
+        let times = if self.selects_by_timestamp() { self.times() } else { TimeRange::default() };
         Ok(Some(Selector::new(self.filter.clone(), times, decoder)))
+    }
+
+    /// Fails with the `omission`, unless the user accepts an incomplete output.
+    fn report_omission(&self, omission: String) -> Result<(), CliError> {
+        if !self.skip_lost {
+            return Err(CliError::new(format!("{omission}\n  --skip-lost accepts an output without them")));
+        }
+        note(omission);
+        Ok(())
     }
 
     fn stream(&self, reader: &RecordReader, ranges: &OffsetRanges) -> RecordStream {
@@ -260,28 +267,6 @@ impl ConsumeArgs {
     }
 }
 
-/// Warns if records of the requested time may follow the position at which `--until` stops.
-async fn warn_of_unordered_timestamps(
-    reader: &RecordReader,
-    range: &ResolvedRange,
-    times: TimeRange,
-) -> Result<(), CliError> {
-    const ADVICE: &str = "--by-timestamp reads the whole log, and selects each record by its timestamp";
-    let lookahead = range.lookahead();
-    let query = PageQuery { order: Order::OldestFirst, limit: 1, timeout: LOOKAHEAD_TIMEOUT };
-    let page = reader
-        .auxiliary()
-        .page(&lookahead, query, &mut Selector::new(Filter::default(), times, None))
-        .await?;
-    let checked = offset_count(&lookahead) - offset_count(&page.remaining);
-    if !page.is_empty() {
-        note(format!("records from before --until follow a later record, and are not printed\n  {ADVICE}"));
-    } else if checked < offset_count(&range.beyond_end) {
-        note(format!("only {checked} offsets after --until were checked for earlier timestamps\n  {ADVICE}"));
-    }
-    Ok(())
-}
-
 /// Returns the partitions without a committed offset in the topics that the group has read. They were probably added
 /// since, so a start at their end would skip records.
 fn added_partitions(
@@ -294,16 +279,23 @@ fn added_partitions(
     })
 }
 
-/// Warns of records that were deleted before the group read them.
-fn warn_of_deleted_records(group: &str, logs: &OffsetRanges, committed: &SortedMap<PartitionName, i64>) {
-    let deleted = Vec::from_iter(logs.iter().filter_map(|(partition, log)| {
+/// Fails if the records at the group's offsets, or at the offset of `--from`, have been deleted. The check precedes
+/// the first commit, so that a repeated command fails too.
+fn check_deleted_records(
+    args: &ConsumeArgs,
+    ranges: &OffsetRanges,
+    committed: &SortedMap<PartitionName, i64>,
+) -> Result<(), CliError> {
+    let deleted = Vec::from_iter(ranges.iter().filter_map(|(partition, range)| {
         let name = PartitionName::from(partition);
-        let first = committed.get(&name).filter(|offset| **offset < log.start)?;
-        Some(format!("offsets {first} to {} of {name}", log.start - 1))
+        let first =
+            if let LogPosition::Offset(offset) = args.start() { offset } else { *committed.get(&name)? };
+        (first < range.start).then(|| format!("offsets {first} to {} of {name}", range.start - 1))
     }));
-    if !deleted.is_empty() {
-        note(format!("deleted before group {group} read them: {}", format_name_list(&deleted)));
+    if deleted.is_empty() {
+        return Ok(());
     }
+    args.report_omission(format!("deleted before they were read: {}", format_name_list(&deleted)))
 }
 
 /// Fetches the topics' metadata, and checks that each topic has the partitions of `--partition`.

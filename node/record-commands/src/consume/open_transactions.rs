@@ -1,29 +1,19 @@
 //! Handles the offsets that open transactions hide from `--isolation-level read_committed`. They can contain
 //! records that other producers have already committed.
 
-use super::ConsumeArgs;
-use highwater_command_support::output::{count, note};
+use highwater_command_support::output::note;
 use highwater_command_support::waiting::ReportBackoff;
 use highwater_operations::CliError;
 use highwater_operations::offsets::PartitionName;
-use highwater_records::reader::{OffsetRanges, ResolvedRange, offset_count};
+use highwater_records::reader::{OffsetRanges, ResolvedRange};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Warns if open transactions hide a part of `range`.
-pub(super) fn warn(args: &ConsumeArgs, range: &ResolvedRange) {
-    let Some(cause) = describe(range, &range.unstable) else { return };
-    let hidden = offset_count(&range.unstable);
-    if args.follow || hidden == 0 {
-        return note(cause);
-    }
-    let hidden = count(hidden.unsigned_abs(), "offset", "offsets");
-    note(format!(
-        "{cause}\n  the output omits {hidden}, including any committed records among them; \
-         add --wait-for-transactions 2m to read those too"
-    ));
+/// Names the open transaction that hides a part of `range`, for a read that follows the log or must not wait.
+pub(super) fn report(range: &ResolvedRange) {
+    describe(range, &range.unstable).into_iter().for_each(note);
 }
 
 /// Repeats `resolve` until every offset that its first result hides has become readable, and returns the last result.
@@ -39,7 +29,8 @@ pub async fn wait(
     while let Some(cause) = describe(&range, &hidden) {
         if started_at.elapsed() >= timeout {
             return Err(CliError::new(format!(
-                "no records were printed: {cause}\n  end that transaction, or raise --wait-for-transactions"
+                "no records were printed: {cause}\n  end that transaction, or raise --wait-for-transactions; \
+                 --wait-for-transactions 0 prints only the records before it"
             )));
         }
         if backoff.is_due(started_at.elapsed()) {

@@ -13,7 +13,7 @@ use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
-use highwater_records::codec::DecodedRecord;
+use highwater_records::codec::{DataFormat, DecodedRecord, RecordPart};
 use highwater_records::filter::Selector;
 use highwater_records::reader::{Chunk, Fetch, GapCause, PartitionRecords, RecordReader, RecordStream};
 use std::io::{self, IsTerminal};
@@ -33,7 +33,7 @@ pub(super) struct Reading<'a> {
     stream: RecordStream,
     /// The number of records of aborted transactions that were skipped.
     aborted: u64,
-    /// The error to return at the end if the read continued past missing records.
+    /// The error to return at the end if the read continued past missing or undecodable records.
     gap: Option<CliError>,
     /// How many records may still be printed.
     left: u64,
@@ -122,8 +122,8 @@ impl<'a> Reading<'a> {
             if self.stream.consumer().positions().next().is_some() {
                 assigned_at = Instant::now();
             } else if !self.args.follow && assigned_at.elapsed() > IDLE_MAX {
-                note("the group's other members have all partitions");
-                break;
+                let message = "the group's other members have all partitions\n  --follow waits for one";
+                return Err(CliError::new(message).into());
             }
             let is_commit_due = fetch.has_new_partitions || committed_at.elapsed() > COMMIT_EVERY;
             if self.args.group.is_some() && is_commit_due {
@@ -153,7 +153,7 @@ impl<'a> Reading<'a> {
         }
         for gap in &fetch.gaps {
             note(gap);
-            if !self.args.follow && !self.args.skip_lost {
+            if !self.args.skip_lost {
                 let cause = if gap.cause == GapCause::Deleted { "deleted" } else { "lost" };
                 self.gap = Some(CliError::new(format!(
                     "the output lacks {cause} records\n  --skip-lost ignores this error"
@@ -174,12 +174,12 @@ impl<'a> Reading<'a> {
         let Some((undecoded, error)) = self.selector.as_ref().and_then(Selector::undecoded) else {
             return Ok(());
         };
-        Err(CliError::new(format!(
+        self.args.report_omission(format!(
             "the filter left out {} that could not be decoded and may match: {error}\n  \
              --schema-registry URL names another registry; --key-format and --value-format name other formats; \
              --raw filters the bytes alone",
             count(undecoded, "record", "records")
-        )))
+        ))
     }
 
     /// Confirms that the reader has consumed the output, and is still there after `watch`.
@@ -277,11 +277,26 @@ impl<'a> Reading<'a> {
             let state = states.get(index).copied().flatten();
             match &mut self.decoding {
                 Some(decoding) if decoding.decoder.is_needed_for(record) => {
-                    self.printer.print(record, &decoding.decode(record).await, state)?;
+                    let decoded = decoding.decode(record).await;
+                    self.printer.print(record, &decoded, state)?;
+                    // JSON has the stored bytes in any case, and marks each failure.
+                    if !self.printer.is_json() && lacks_requested_form(self.args, &decoded) {
+                        self.gap = Some(CliError::new(
+                            "the output has records that could not be decoded\n  --json marks each; --raw prints bytes",
+                        ));
+                    }
                 }
                 _ => self.printer.print(record, &undecoded, state)?,
             }
         }
         Ok(())
     }
+}
+
+/// Whether a part has failed to decode although a flag demands it. `--decode` demands only values, because numeric keys
+/// often start like a schema id.
+fn lacks_requested_form(args: &ConsumeArgs, record: &DecodedRecord) -> bool {
+    let is_requested =
+        |part| args.codec.format(part) != DataFormat::Auto || (args.decode && part == RecordPart::Value);
+    record.parts().any(|(part, decoded)| decoded.json.is_err() && is_requested(part))
 }

@@ -5,6 +5,7 @@
 use super::SearchText;
 use super::operand::{FieldValue, Operand};
 use highwater_schema::typed_json::{BRANCH_PREFIX, split_numeric};
+use memchr::memmem;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -97,9 +98,12 @@ impl Conditions {
 
     /// Whether all conditions hold. A condition fails if the document is not JSON or lacks the field.
     pub(super) fn matches(&self, document: &[u8]) -> bool {
-        let Ok(document) = std::str::from_utf8(document) else { return false };
-        let document = document.trim_start_matches('\u{feff}').trim_ascii();
-        self.0.iter().all(|condition| condition.matches_json(document))
+        json_text(document).is_some_and(|json| self.0.iter().all(|condition| condition.matches_json(json)))
+    }
+
+    /// Whether the document contains the names and texts that the conditions need, whatever its syntax.
+    pub(super) fn may_match(&self, document: &[u8]) -> bool {
+        self.0.iter().all(|condition| condition.has_operand(document) && has_names(document, &condition.path))
     }
 }
 
@@ -125,12 +129,16 @@ impl Condition {
 
     fn matches_json(&self, document: &str) -> bool {
         // A text search is several times as fast as parsing JSON, and rejects most records.
+        self.has_operand(document.as_bytes())
+            && Step { accepts: &|field| self.accepts(field), path: &self.path, depth: 0 }
+                .matches_json(document)
+    }
+
+    /// Returns `false` if a match needs the operand's text, and the document lacks it.
+    fn has_operand(&self, document: &[u8]) -> bool {
         let needs_text = self.operator == Operator::Contains
             || (self.operator == Operator::Equal && self.operand.has_one_spelling());
-        if needs_text && !self.pattern.is_in(document.as_bytes()) {
-            return false;
-        }
-        Step { accepts: &|field| self.accepts(field), path: &self.path, depth: 0 }.matches_json(document)
+        !needs_text || self.pattern.is_in(document)
     }
 
     /// Compares the JSON at the end of the path.
@@ -180,12 +188,26 @@ pub fn field_text(document: &str, path: &str, bytes_max: usize) -> Option<String
 
 /// Whether a condition on the dotted `path` has a value to test in the document.
 pub(super) fn has_field(document: &[u8], path: &str) -> bool {
-    let Ok(document) = std::str::from_utf8(document) else { return false };
-    let document = document.trim_start_matches('\u{feff}').trim_ascii();
     // Avoid parsing a document that lacks one of the names, unless an escape could hide it.
-    let may_have_field = document.contains('\\')
-        || path.split('.').all(|name| name.parse::<usize>().is_ok() || document.contains(name));
-    may_have_field && Step { accepts: &|_| true, path, depth: 0 }.matches_json(document)
+    (document.contains(&b'\\') || has_names(document, path))
+        && json_text(document)
+            .is_some_and(|json| Step { accepts: &|_| true, path, depth: 0 }.matches_json(json))
+}
+
+/// Whether the bytes contain each name of the dotted `path`.
+fn has_names(document: &[u8], path: &str) -> bool {
+    path.split('.')
+        .all(|name| name.parse::<usize>().is_ok() || memmem::find(document, name.as_bytes()).is_some())
+}
+
+/// Removes a byte-order mark and surrounding whitespace. Returns `None` if the document is not UTF-8.
+fn json_text(document: &[u8]) -> Option<&str> {
+    Some(str::from_utf8(document).ok()?.trim_start_matches('\u{feff}').trim_ascii())
+}
+
+/// Whether conditions can be evaluated on the document.
+pub(super) fn is_json(document: &[u8]) -> bool {
+    json_text(document).is_some_and(|json| serde_json::from_str::<IgnoredAny>(json).is_ok())
 }
 
 fn split_operand(text: &str) -> Option<(&str, &str)> {

@@ -15,6 +15,7 @@ use clap::Args;
 use field::Conditions;
 use highwater_client::ConsumedRecord;
 use serde::{Deserialize, Deserializer};
+use std::sync::Arc;
 
 // A record must pass all parts. Without any, every record passes. (clap would print a doc comment as a command's help.)
 #[derive(Clone, Debug, Default, Args, Deserialize)]
@@ -62,6 +63,18 @@ impl Filter {
 
     const fn has_conditions(&self) -> bool {
         !self.fields.is_empty()
+    }
+
+    /// Fails if the conditions may have rejected the stored `value` only because it is not valid JSON, as with `NaN`.
+    /// Text that lacks the conditions' fields passes, so that a topic may also contain other data.
+    fn check_syntax(&self, value: Option<&[u8]>) -> Result<(), Arc<str>> {
+        let may_match = |value| self.has_conditions() && self.fields.iter().all(|it| it.may_match(value));
+        match value {
+            Some(value) if may_match(value) && !field::is_json(value) => {
+                Err("a value is not valid JSON".into())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn matches(&self, record: &ConsumedRecord, decoded: DecodedText<'_>) -> bool {

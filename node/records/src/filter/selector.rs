@@ -99,14 +99,18 @@ impl Selector {
         {
             return false;
         }
-        let Some(decoder) = self.decoder.as_ref().filter(|decoder| decoder.is_needed_for(record)) else {
-            let text = DecodedText::default();
-            self.missing_fields.retain(|path| !has_field(text.document(record), path));
-            return self.filter.matches(record, text);
-        };
-        // Boxing keeps this future small for the records that need no decoding.
         let matched =
-            Box::pin(matches_decoded(&self.filter, decoder, record, &mut self.missing_fields)).await;
+            if let Some(decoder) = self.decoder.as_ref().filter(|decoder| decoder.is_needed_for(record)) {
+                // Boxing keeps this future small for the records that need no decoding.
+                Box::pin(matches_decoded(&self.filter, decoder, record, &mut self.missing_fields)).await
+            } else {
+                let text = DecodedText::default();
+                self.missing_fields.retain(|path| !has_field(text.document(record), path));
+                if self.filter.matches(record, text) {
+                    return true;
+                }
+                self.filter.check_syntax(record.value.as_deref()).map(|()| false)
+            };
         matched.unwrap_or_else(|error| {
             self.undecoded += 1;
             self.first_decode_error.get_or_insert(error);
@@ -137,6 +141,9 @@ async fn matches_decoded(
     let stored = DecodedText { key: None, value: None, ..text };
     if filter.matches(record, text) || (has_guess && filter.matches(record, stored)) {
         return Ok(true);
+    }
+    if typed_value.is_none() {
+        filter.check_syntax(record.value.as_deref())?;
     }
     // Numeric keys often start like a schema id, so their errors count only for a filter on the key.
     let key = non_empty(&filter.key).and(key);

@@ -54,11 +54,17 @@ fn a_closed_pipe_does_not_hide_that_records_were_not_delivered() {
 }
 
 #[test]
-fn a_group_whose_records_were_deleted_resumes_at_the_log_start() {
+fn a_read_passes_deleted_records_only_with_skip_lost() {
     let broker = broker_with(10);
     broker.run("consume t -g g -n 2").ok();
     broker.run("topic trim t --before-offset 6 --execute").ok();
-    let read = broker.run("consume t -g g --follow -n 1");
+    for flags in ["-g g", "-g g --follow", "--from 2"] {
+        let refused = broker.run(&format!("consume t -n 1 {flags}"));
+        refused.assert_exit(1, &["offsets 2 to 5 of t-0", "--skip-lost"]);
+        assert_eq!(refused.out, "", "{flags}");
+    }
+    assert_eq!(broker.run("consume t -n 1 --from 6").ok(), "6\n");
+    let read = broker.run("consume t -g g --follow -n 1 --skip-lost");
     read.assert_exit(0, &["offsets 2 to 5 of t-0"]);
     assert_eq!(read.out, "6\n");
 }
@@ -118,14 +124,15 @@ fn a_closed_output_commits_no_record() {
 }
 
 #[test]
-fn until_warns_of_earlier_timestamps_after_its_position() {
+fn until_includes_earlier_timestamps_after_a_later_record() {
     let broker = broker_with(0);
     let now = highwater_broker::runtime::clock::Clock::wall().0;
     let record = |minutes: i64| format!("{{\"timestamp\":{},\"value\":{minutes}}}\n", now - minutes * 60_000);
     broker.run_with("produce t --from-json", [50, 5, 90, 45].map(record).concat().as_bytes()).ok();
-    let by_position = broker.run("consume t --from -1h --until -30m");
-    by_position.assert_exit(0, &["--by-timestamp"]);
-    assert_eq!(by_position.out, "50\n");
+    assert_eq!(broker.run("consume t --from -1h --until -30m").ok(), "50\n45\n");
+    assert_eq!(broker.run("consume t --until -30m").ok(), "50\n90\n45\n");
+    assert_eq!(broker.run("consume t -g g --until -30m").ok(), "50\n");
+    assert_eq!(broker.run("consume t -g g").ok(), "5\n90\n45\n", "the group has skipped nothing");
     assert_eq!(broker.run("consume t --from -1h --until -30m --by-timestamp").ok(), "50\n45\n");
     broker.run(&format!("consume t --until {now}")).assert_exit(0, &["a time is @"]);
 }
@@ -144,4 +151,23 @@ fn follow_reads_new_partitions_from_their_start() {
         let script = format!("{consume} | (read -r line; ({}) >&2; grep -m1 {index})", add_partition(index));
         assert_eq!(shell(&broker, &script).ok(), format!("{index}\n"));
     }
+}
+
+#[test]
+fn a_condition_fails_on_invalid_json_that_may_match() {
+    let broker = broker_with(0);
+    broker.run_with("produce t", b"{\"total\":5}\nplain\n{\"total\":7,\"tip\":NaN}\n{\"id\":1}").ok();
+    for (flags, code) in [("total>1", 1), ("total>1 --raw", 1), ("total>1 --skip-lost", 0)] {
+        let read = broker.run(&format!("consume t --where {flags}"));
+        read.assert_exit(code, &["left out 1 record", "not valid JSON"]);
+        assert_eq!(read.out, "{\"total\":5}\n");
+    }
+    assert_eq!(broker.run("consume t --where id=1").ok(), "{\"id\":1}\n");
+}
+
+#[test]
+fn a_value_that_lacks_the_requested_format_fails_unless_json_marks_it() {
+    let broker = broker_with(1);
+    broker.run("consume t --value-format long").assert_exit(1, &["could not be decoded", "--raw"]);
+    assert!(broker.run("consume t --value-format long --json").json()["value_undecoded"].is_string());
 }

@@ -164,7 +164,9 @@ fn machine_readable_formats_keep_the_raw_bytes() {
     broker.run_with("produce orders --schema orders-value", b"{\"item\":\"tea\"}").ok();
     let [fitting, too_long, unknown, number] =
         ["\0\0\0\0\x01\x06tea", "\0\0\0\0\x01\x02ab", "\0\0\0\0\x63a", "\0\0\0\0\0\0\0\x07"];
-    broker.run_with("produce orders", [too_long, unknown, number].join("\n").as_bytes()).ok();
+    broker
+        .run_with("produce orders --value-format raw", [too_long, unknown, number].join("\n").as_bytes())
+        .ok();
 
     let read = broker.run("consume orders");
     assert_eq!(read.ok(), format!("{{\"item\":\"tea\"}}\n{too_long}\n{unknown}\n{number}\n"));
@@ -305,7 +307,8 @@ fn lookups_in_an_external_registry_are_bounded_and_its_password_is_redacted() {
         format!("schema.registry.url={address}\nbearer.auth.token=t\n").as_bytes(),
     );
     let read = broker.run(&format!("consume orders -n 100 --decode --config {file}"));
-    assert!(read.ok() == named && read.err.contains("HTTP status 503"), "{}", read.err);
+    read.assert_exit(1, &["HTTP status 503", "could not be decoded"]);
+    assert_eq!(read.out, named);
     let received: Vec<_> = requests.try_iter().collect();
     assert!(received.len() < 10 && received[0].contains("Bearer t"), "{received:?}");
 }

@@ -40,7 +40,7 @@ async fn start() -> (Broker, Client) {
 
 /// Returns the values that a read_committed consumer prints, followed by its warnings.
 fn read_committed(broker: &Broker) -> String {
-    broker.command("consume words --isolation-level read_committed").trim().replace('\n', " ")
+    broker.command("consume words --wait-for-transactions 0").trim().replace('\n', " ")
 }
 
 async fn wait_until(description: &str, condition: impl AsyncFnMut() -> bool) {

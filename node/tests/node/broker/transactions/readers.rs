@@ -41,17 +41,20 @@ async fn a_dump_waits_only_for_the_transactions_that_are_open_at_its_start() {
     quick.transact("before", true).await;
     assert_eq!(slow.write("aborted").await, OK);
     quick.transact("after", true).await;
-    assert!(read_committed(&broker).contains("add --wait-for-transactions"));
-    let dump = |timeout| {
-        let mut dump = command(&["consume", TOPIC, "--isolation-level", "read_committed"]);
-        dump.args(["--wait-for-transactions", timeout, "--bootstrap", &broker.address().to_string()]);
+    let dump = |flags: &[&str]| {
+        let mut dump = command(&["consume", TOPIC, "--bootstrap", &broker.address().to_string()]);
+        dump.args(flags);
         dump
     };
-    let timed_out = run_to_exit(dump("100ms"), b"");
-    timed_out.assert_exit(1, &["holds words-0 at offset 2"]);
+    let timed_out = run_to_exit(dump(&[]), b"");
+    timed_out.assert_exit(1, &["holds words-0 at offset 2", "--wait-for-transactions 0"]);
     assert_eq!(timed_out.out, "");
 
-    let mut waiting = dump("30s").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut waiting = dump(&["--wait-for-transactions", "30s"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut notes = BufReader::new(waiting.stderr.take().unwrap()).lines();
     assert!(notes.any(|line| line.unwrap().contains("waiting: an open transaction")));
     assert_eq!(quick.write("still open").await, OK);
@@ -204,7 +207,7 @@ async fn a_share_group_gets_the_records_before_and_between_markers() {
     for (value, committed) in [("one;", true), ("none;", false), ("two;", true)] {
         writer.transact(value, committed).await;
     }
-    broker.command("group alter careful --config share.isolation.level=read_committed");
+    broker.command("group alter hasty --config share.isolation.level=read_uncommitted");
     for (group, expected) in [("careful", "one;two;"), ("hasty", "one;none;two;")] {
         let output = broker.command(&format!("work words -g {group} --from-beginning --idle 2 -- cat"));
         assert!(output.replace('\n', "").starts_with(expected), "{output}");

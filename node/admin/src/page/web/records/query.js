@@ -149,7 +149,7 @@ export function consumeCommand(query) {
   for (const [name, format] of Object.entries(codecOf(query))) {
     if (format && format !== "auto") flags.push(`--${name.replace("_", "-")}`, format);
   }
-  if (query.committed) flags.push("--isolation-level", "read_committed");
+  if (!query.committed) flags.push("--isolation-level", "read_uncommitted");
   const isTime = (/** @type {string} */ position) => /\d|^now$/.test(position) && !/^[+-]?[\d,_]+$/.test(position);
   if (query.live) flags.push("--follow");
   else if (!range.from && !isSearch(query) && orderOf(query) === "newest_first") flags.push("--tail", `${PAGE_SIZE}`);
