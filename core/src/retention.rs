@@ -27,6 +27,8 @@ pub struct RetentionLimits {
     pub age_ms_max: Option<i64>,
     /// The size limit of the log (`retention.bytes`). `None` if unlimited, or if the topic is only compacted.
     pub size_bytes_max: Option<u64>,
+    /// The offset from which no record expires by age, because a share group may still need it.
+    pub held_from: Option<Offset>,
 }
 
 impl RetentionLimits {
@@ -34,7 +36,20 @@ impl RetentionLimits {
     /// (`cleanup.policy=compact`), the limits are ignored, and only segments below the log start offset are
     /// deleted.
     pub fn new(has_delete_policy: bool, age_ms_max: Option<i64>, size_bytes_max: Option<u64>) -> Self {
-        if has_delete_policy { Self { age_ms_max, size_bytes_max } } else { Self::default() }
+        if has_delete_policy { Self { age_ms_max, size_bytes_max, held_from: None } } else { Self::default() }
+    }
+
+    /// Whether the age limit deletes a segment or chunk that ends before offset `end`, and whose age counts from
+    /// `since`.
+    pub fn is_too_old(&self, end: Offset, since: Timestamp, now: Timestamp) -> bool {
+        self.age_ms_max.is_some_and(|ms| now.ms_since(since) > ms)
+            && self.held_from.is_none_or(|held| end <= held)
+    }
+
+    /// Whether `timestamp` is so far ahead of `now` that it suspends the age limit. A producer's clock may be
+    /// slightly fast, so that takes the limit itself, but at least a minute and at most an hour.
+    pub fn is_blocked_by(&self, timestamp: Timestamp, now: Timestamp) -> bool {
+        self.age_ms_max.is_some_and(|ms| timestamp.ms_since(now) > ms.clamp(60_000, 3_600_000))
     }
 }
 
@@ -85,10 +100,11 @@ pub fn plan_retention(
     let by_start = segments[..inactive_count].iter().take_while(|s| is_before_start(s)).count();
 
     let is_expired = |s: &SegmentSummary| {
-        let age_ms_max = limits.age_ms_max?;
-        Some(is_committed(s) && s.next_offset > s.base_offset && now.ms_since(s.max_timestamp) > age_ms_max)
+        is_committed(s)
+            && s.next_offset > s.base_offset
+            && limits.is_too_old(s.next_offset, s.max_timestamp, now)
     };
-    let by_age = by_start + segments[by_start..].iter().take_while(|s| is_expired(s) == Some(true)).count();
+    let by_age = by_start + segments[by_start..].iter().take_while(|s| is_expired(s)).count();
 
     let by_size = by_age + count_excess_segments(&segments[by_age..], &limits, is_committed);
 
@@ -180,6 +196,24 @@ mod tests {
         );
         assert_eq!(plan_summary(&[999, 999], 0, 20, limits(0, -1)), Some((2, 20, Age)));
         assert_eq!(plan_summary(&[100, 200], 0, 20, limits(-1, -1)), None, "-1 retains forever");
+    }
+
+    #[test]
+    fn held_records_expire_by_size_but_not_by_age() {
+        use RetentionReason::{Age, Size};
+        let held = |from, size| RetentionLimits { held_from: Some(Offset(from)), ..limits(1, size) };
+        assert_eq!(plan_summary(&[100; 3], 0, 30, held(9, -1)), None);
+        assert_eq!(plan_summary(&[100; 3], 0, 30, held(10, -1)), Some((1, 10, Age)));
+        assert_eq!(plan_summary(&[100; 3], 0, 30, held(30, -1)), Some((3, 30, Age)));
+        assert_eq!(plan_summary(&[100; 3], 0, 30, held(0, 100)), Some((2, 20, Size)));
+    }
+
+    #[test]
+    fn only_a_timestamp_far_in_the_future_blocks_retention() {
+        let is_blocked = |age, ahead| limits(age, -1).is_blocked_by(Timestamp(ahead), Timestamp(0));
+        assert!(!is_blocked(1, 60_000) && is_blocked(1, 60_001));
+        assert!(!is_blocked(86_400_000, 3_600_000) && is_blocked(86_400_000, 3_600_001));
+        assert!(!is_blocked(-1, i64::MAX));
     }
 
     #[test]

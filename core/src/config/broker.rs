@@ -204,6 +204,8 @@ pub struct OffsetsConfig {
     /// `offsets.retention.minutes`, converted to milliseconds: how long the coordinator retains a committed
     /// offset that is no longer in use, because its group is empty or no longer subscribes to the topic.
     pub retention_ms: i64,
+    /// Whether nobody has set `offsets.retention.minutes`. Offsets then outlive their group's unread records.
+    pub is_retention_default: bool,
     /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub retention_check_interval_ms: i64,
     /// `offset.metadata.max.bytes`: the maximum length of the metadata string of a committed offset.
@@ -495,6 +497,7 @@ impl OffsetsConfig {
             topic_replication_factor: reader.short("offsets.topic.replication.factor"),
             topic_segment_bytes: reader.int("offsets.topic.segment.bytes"),
             retention_ms: reader.long("offsets.retention.minutes") * 60_000,
+            is_retention_default: reader.layers.find("offsets.retention.minutes").is_none(),
             retention_check_interval_ms: reader.long("offsets.retention.check.interval.ms"),
             metadata_bytes_max: reader.int("offset.metadata.max.bytes"),
             commit_timeout_ms: reader.int("offsets.commit.timeout.ms"),

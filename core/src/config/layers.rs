@@ -143,7 +143,7 @@ impl<'a> ConfigLayers<'a> {
         ]
     }
 
-    fn find(&self, name: &str) -> Option<(&'a str, ConfigSource)> {
+    pub(super) fn find(&self, name: &str) -> Option<(&'a str, ConfigSource)> {
         self.sources().into_iter().find_map(|(map, source)| map.get(name).map(|text| (text.as_str(), source)))
     }
 

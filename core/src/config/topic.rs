@@ -79,6 +79,9 @@ pub struct TopicConfig {
     pub retention_bytes: Option<i64>,
     /// `retention.ms`: how long records are retained; `None` means forever.
     pub retention_ms: Option<i64>,
+    /// Whether nobody has set `retention.ms` or one of its broker synonyms. Retention by age then counts from a
+    /// record's arrival, and spares the records that a share group has not finished.
+    pub is_retention_default: bool,
     /// `segment.bytes`: the size at which the log rolls a new segment.
     pub segment_bytes: i32,
     /// `segment.index.bytes`: the index size at which the log rolls a new segment.
@@ -153,6 +156,9 @@ impl TopicConfig {
             preallocate: reader.boolean("preallocate"),
             retention_bytes: reader.limit("retention.bytes"),
             retention_ms: reader.limit("retention.ms"),
+            is_retention_default: TOPIC
+                .definition("retention.ms")
+                .is_some_and(|it| layers.topic(overrides, it).source == super::ConfigSource::Default),
             segment_bytes: reader.int("segment.bytes"),
             segment_index_bytes: reader.int("segment.index.bytes"),
             segment_jitter_ms: reader.long("segment.jitter.ms"),
@@ -353,6 +359,9 @@ mod tests {
         assert!(config.acks_durable);
         assert_eq!(resolve(&[], &[("retention.ms", "-1")]).retention_ms, None);
         assert_eq!(resolve(&[], &[("retention.ms", "0")]).retention_ms, Some(0));
+        assert!(resolve(&[], &[("retention.bytes", "1")]).is_retention_default);
+        assert!(!resolve(&[], &[("retention.ms", "604800000")]).is_retention_default);
+        assert!(!resolve(&[("log.retention.hours", "168")], &[]).is_retention_default);
     }
 
     #[test]

@@ -105,7 +105,7 @@ fn exceeds(first: Option<i64>, second: Option<i64>) -> bool {
 }
 
 fn retention_limits(age_ms_max: Option<i64>, size_bytes_max: Option<i64>) -> RetentionLimits {
-    RetentionLimits { age_ms_max, size_bytes_max: size_bytes_max.map(i64::unsigned_abs) }
+    RetentionLimits::new(true, age_ms_max, size_bytes_max.map(i64::unsigned_abs))
 }
 
 /// Makes the local retention and the copy lag of a tiered topic follow its retention where they would exceed it, and

@@ -20,7 +20,7 @@ pub enum FindingKind {
     HistoryRefused,
     /// The node cannot read some records, and no in-sync replica has a copy.
     LostRecords,
-    /// The node accepts OAuth tokens of any issuer, and the operator has not confirmed that.
+    /// The node runs release 0.2.0, and accepts OAuth tokens of any issuer. Later releases refuse to start instead.
     UnverifiedIssuer,
     /// The node has started on an older copy of its data directory, and partitions wait for their other replicas.
     RolledBack,
@@ -34,11 +34,13 @@ pub enum FindingKind {
     CertificateExpired,
     /// The node cannot reload a certificate or its OAuth keys, and uses the previous ones.
     ReloadFailing,
+    /// A share group has not finished records that the default retention would otherwise delete.
+    RetentionHeld,
 }
 
 impl FindingKind {
     /// All kinds, in the order of their metrics.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
@@ -52,6 +54,7 @@ impl FindingKind {
         Self::ClientAddressUnreachable,
         Self::CertificateExpired,
         Self::ReloadFailing,
+        Self::RetentionHeld,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -70,6 +73,7 @@ impl FindingKind {
             Self::ClientAddressUnreachable => "client_address_unreachable",
             Self::CertificateExpired => "certificate_expired",
             Self::ReloadFailing => "reload_failing",
+            Self::RetentionHeld => "retention_held",
         }
     }
 }

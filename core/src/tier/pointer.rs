@@ -48,7 +48,7 @@ pub struct OldestChunk {
     /// The total size of the record batches in the oldest uploaded chunk.
     pub bytes: u64,
     /// The time from which retention measures the age of the oldest uploaded chunk: its largest timestamp, or
-    /// the upload time if its records have no timestamp.
+    /// the upload time if its records have no timestamp. Under the default retention, it is not before their arrival.
     pub retention_timestamp: Timestamp,
 }
 

@@ -224,4 +224,10 @@ impl Chunk {
         };
         (entry, vec![self.batches, footer])
     }
+
+    /// Like [`Chunk::seal`], but retention is measured from `since` even if the records have earlier timestamps.
+    pub(crate) fn seal_aged_from(self, id: ObjectId, since: Timestamp) -> (ManifestEntry, Vec<Bytes>) {
+        let (entry, parts) = self.seal(id, since);
+        (ManifestEntry { retention_timestamp: entry.retention_timestamp.max(since), ..entry }, parts)
+    }
 }

@@ -47,8 +47,8 @@ pub struct ManifestEntry {
     /// The largest record timestamp in the entry's range.
     pub max_timestamp: Timestamp,
     /// The timestamp from which time-based retention is measured. For a chunk it is `max_timestamp`, or the
-    /// upload time if the records have no timestamp. For a page of further entries it is the largest value
-    /// among them.
+    /// upload time if the records have no timestamp. If the topic had the default retention at the upload, it is not
+    /// before the records' arrival. For a page of further entries it is the largest value among them.
     pub retention_timestamp: Timestamp,
 }
 

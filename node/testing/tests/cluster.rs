@@ -121,13 +121,48 @@ async fn offsets_expire_by_skipped_time_and_members_do_not() {
         a.commit().await.unwrap();
         a.close().await.unwrap();
         send(&kafka, "second", true).await;
-        for (days, first) in [(6, 1), (8, 0)] {
+        // The offset outlives its retention while the group has not read the second record.
+        for (days, first, commits) in [(6, 1, false), (15, 1, true), (8, 0, false)] {
             kafka.advance(days * 24 * HOUR).unwrap();
-            let (b, offset) = member(&kafka, "b").await;
+            let (mut b, offset) = member(&kafka, "b").await;
             assert_eq!(offset, Offset(first), "after {days} days");
+            if commits {
+                b.commit().await.unwrap();
+            }
             b.close().await.unwrap();
         }
     }
+}
+
+#[tokio::test]
+async fn the_default_retention_spares_unfinished_jobs() {
+    let kafka = Cluster::start_with(Options { nodes: 3, ..Options::default() }).unwrap();
+    kafka.create_topic("orders", 1).unwrap();
+    let configs =
+        vec![AlterableConfig { name: "share.auto.offset.reset".into(), value: Some("earliest".into()) }];
+    let resources = vec![AlterConfigsResource { resource_type: 32, resource_name: "cooks".into(), configs }];
+    kafka.client("admin").send(&AlterConfigsRequest { resources, validate_only: false }).await.unwrap();
+    for (offset, idle_days) in [(0, 0), (1, 8)] {
+        send(&kafka, "pizza", false).await;
+        kafka.advance(idle_days * 24 * HOUR).unwrap();
+        let options =
+            ShareOptions::of_group("cooks", ["AAAAAAAAAAAAAAAAAAAAAg", "AAAAAAAAAAAAAAAAAAAAAw"][offset]);
+        let mut cook = ShareConsumer::subscribe(kafka.client("cook"), options, ["orders".into()]);
+        let job = tokio::time::timeout(Duration::from_secs(50), async {
+            loop {
+                if let Some(record) = cook.poll().await.unwrap().pop() {
+                    return record;
+                }
+            }
+        });
+        let job = job.await.expect("the job has not expired");
+        cook.acknowledge(&job, AcknowledgeType::Accept);
+        cook.commit().await.unwrap();
+        cook.close().await.unwrap();
+    }
+    kafka.advance(HOUR).unwrap();
+    send(&kafka, "new", false).await;
+    assert_eq!(member(&kafka, "a").await.1, Offset(2), "finished jobs expire");
 }
 
 /// librdkafka would take NOT_COORDINATOR as final.

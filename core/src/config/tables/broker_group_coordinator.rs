@@ -217,8 +217,8 @@ definitions! {
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds between checks for committed offsets that have expired.";
     "offsets.retention.minutes", Int, Some("10080"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Minutes for which a group's committed offsets are retained after its last member has left. Raise \
-         this value if consumers may be offline for longer. A group whose offsets have expired starts \
+        "Minutes for which a group's committed offsets are retained after its last member has left. Unless \
+         this is set, offsets also outlive the records that their group has yet to read. A group whose offsets have expired starts \
          reading as if it were new. A group that still has members can also lose offsets after this time, \
          but only for topics that it no longer subscribes to.";
     "offsets.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,

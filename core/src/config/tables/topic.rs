@@ -128,7 +128,9 @@ definitions! {
          This setting applies only if cleanup.policy includes 'delete'.";
     "retention.ms", Long, Some("604800000"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds for which records are kept; -1 keeps them forever. This setting applies only if \
-         cleanup.policy includes 'delete'.";
+         cleanup.policy includes 'delete'. Once it is set here or on the brokers, it counts from a record's \
+         timestamp. Until then it counts from the record's arrival, and spares the records that a share \
+         group has not finished.";
     "segment.bytes", Int, Some("1073741824"), ValidValues::SegmentBytes, Medium, ClusterWide, Implemented,
         "Size in bytes at which a partition begins a new segment file. Retention deletes only whole \
          segments, so smaller segments free disk space sooner.";

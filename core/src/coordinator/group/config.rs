@@ -23,6 +23,9 @@ pub struct GroupConfig {
     /// `offsets.retention.minutes`: how long the coordinator retains committed offsets that are no longer in
     /// use.
     pub offsets_retention: Duration,
+    /// Whether offsets outlive their group's unread records, as they do if `offsets.retention.minutes` is not set.
+    /// They then expire only after a [`LogBounds`](super::requests::LogBounds) request.
+    pub spares_unread_offsets: bool,
     /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub offsets_retention_check_interval: Duration,
     /// `group.share.max.session.timeout.ms`: the session timeout that a coordinator applies to the members of a
@@ -43,6 +46,7 @@ impl Default for GroupConfig {
             new_member_join_timeout: Duration::from_secs(5 * 60),
             offset_metadata_max: 4_096,
             offsets_retention: Duration::from_secs(7 * 24 * 3_600),
+            spares_unread_offsets: false,
             offsets_retention_check_interval: Duration::from_millis(600_000),
             share_session_timeout_max: Duration::from_secs(60),
             append_bytes_max: 1_048_588,

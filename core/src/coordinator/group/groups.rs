@@ -86,6 +86,10 @@ pub(super) struct GroupTable {
     /// When a mirror last reported each topic as a copy that awaits its promotion. Offsets in it do not expire for one
     /// retention period from then.
     pub(super) copy_reported_at: SortedMap<String, Instant>,
+    /// When each group was last seen to have unread records in a topic, by group id and topic name.
+    pub(super) unread_at: SortedMap<(String, String), Instant>,
+    /// The groups and topics whose offsets the next check may expire, because they have no unread records.
+    pub(super) expirable: crate::sorted::SortedSet<(String, String)>,
 }
 
 impl GroupTable {

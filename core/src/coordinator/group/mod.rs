@@ -308,6 +308,7 @@ impl Coordinator for GroupCoordinator {
 
     fn update_retention(&mut self, config: &super::CoordinatorConfig) {
         self.config.offsets_retention = config.group.offsets_retention;
+        self.config.spares_unread_offsets = config.group.spares_unread_offsets;
     }
 
     fn replay(
@@ -405,6 +406,7 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::MirroredOffsets(topics, copies, waiting) => {
                 planner.report_mirrored_offsets(groups, token, &topics, copies, &waiting);
             }
+            GroupRequest::LogBounds(image, logs) => planner.note_log_bounds(groups, token, &image, &logs),
             GroupRequest::Skip(time) => planner.skip_time(token, time),
             GroupRequest::Expire(group_id, member_id) => {
                 planner.force_session_expiry(groups, token, &group_id, &member_id);

@@ -53,7 +53,7 @@ impl GroupReply {
             Self::DeleteGroups(response) => {
                 delete_rejection(response.results.into_iter().map(|result| result.group_id), error_code)
             }
-            Self::TopicsDeleted(()) | Self::Skip(()) | Self::Expire(_) => self,
+            Self::TopicsDeleted(()) | Self::LogBounds(()) | Self::Skip(()) | Self::Expire(_) => self,
             Self::ShareHeartbeat(_) => share::heartbeat_error(error_code, None),
             Self::ShareGroupDescribe(response) => {
                 describe_share_rejection(response.groups.into_iter().map(|group| group.group_id), error_code)
@@ -126,6 +126,7 @@ pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupRe
         }
         GroupRequest::DeleteGroups(group_ids) => delete_rejection(group_ids.into_iter(), error_code),
         GroupRequest::TopicsDeleted(_) => GroupReply::TopicsDeleted(()),
+        GroupRequest::LogBounds(..) => GroupReply::LogBounds(()),
         GroupRequest::Skip(_) => GroupReply::Skip(()),
         GroupRequest::Expire(..) => GroupReply::Expire(false),
         GroupRequest::ShareHeartbeat(..) => share::heartbeat_error(error_code, None),

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::coordinator::ProducerIdAndEpoch;
 use crate::coordinator::request::coordinator_requests;
-use crate::ids::TopicId;
+use crate::ids::{Offset, TopicId, TopicPartition};
 use crate::metadata::MetadataImage;
 use crate::sorted::SortedMap;
 
@@ -85,6 +85,9 @@ coordinator_requests! {
     StreamsHeartbeat(context: HeartbeatContext, request: Box<StreamsGroupHeartbeatRequest>) -> StreamsHeartbeatReply;
     /// Describes streams groups.
     StreamsDescribe(group_ids: Vec<String>) -> GroupDescriptions<DescribedStreamsGroup>;
+    /// Supplies the current start and end offsets of the logs whose leaders have replied, and starts a check for
+    /// expired offsets that spares those with unread records. `image` tells which partitions exist.
+    LogBounds(image: Arc<MetadataImage>, logs: Arc<SortedMap<TopicPartition, (Offset, Offset)>>) -> ();
     /// For tests: announces that the clock is about to jump forward by `time`. The coordinator postpones its
     /// session and rebalance timers by the same amount, so that the jump expires no member, and checks for
     /// expired offsets after the jump.

@@ -10,6 +10,43 @@ use serde::{Deserialize, Serialize};
 use super::{PersistedShareState, ShareKey, ShareStateReply, ShareStateRequest};
 use crate::ids::{Offset, TopicPartition};
 use crate::share::{BacklogOffsets, PartitionBacklog, StateRevision};
+use crate::sorted::{SortedMap, SortedSet};
+
+/// The offsets that one group has not finished in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupPosition {
+    pub group_id: String,
+    /// Whether the group is a share group.
+    pub is_share: bool,
+    pub partition: TopicPartition,
+    pub unfinished: BacklogOffsets,
+}
+
+/// What a broker knows about the groups that it coordinates and the logs that it leads. Retention needs the groups'
+/// positions, and the expiry of offsets needs the logs' bounds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSurvey {
+    pub positions: Vec<GroupPosition>,
+    /// The partitions of `__share_group_state` whose groups are all in `positions`.
+    pub share_states: Vec<TopicPartition>,
+    /// The start and end offsets of each log.
+    pub logs: Vec<(TopicPartition, (Offset, Offset))>,
+}
+
+impl GroupSurvey {
+    /// Returns the lowest offset that any share group has not finished, for each partition that has such a group.
+    /// Returns `None` unless the surveys cover all `state_count` partitions of `__share_group_state`.
+    pub fn share_holds(surveys: &[Self], state_count: usize) -> Option<SortedMap<TopicPartition, Offset>> {
+        let mut holds = SortedMap::new();
+        for position in surveys.iter().flat_map(|survey| &survey.positions).filter(|it| it.is_share) {
+            let first = position.unfinished.first();
+            let hold = holds.entry(position.partition).or_insert(first);
+            *hold = first.min(*hold);
+        }
+        let covered = SortedSet::from_iter(surveys.iter().flat_map(|survey| &survey.share_states));
+        (covered.len() >= state_count).then_some(holds)
+    }
+}
 
 /// A share group request to another broker, together with its correlation id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -45,6 +82,12 @@ pub enum SharePeerRequest {
     /// with share groups ignores.
     #[serde(skip)]
     Backlog(Vec<(TopicPartition, BacklogOffsets)>),
+    /// Queries the broker's [`GroupSurvey`].
+    ///
+    /// It is encoded as an empty [`SharePeerRequest::OffsetsReset`] followed by an extra byte, which release 0.2.0
+    /// ignores.
+    #[serde(skip)]
+    Survey,
 }
 
 /// A broker's reply to a [`SharePeerRequest`].
@@ -63,6 +106,8 @@ pub enum SharePeerReply {
     /// The result of an append to a share group's dead-letter topic; `Ok` once all in-sync replicas have stored
     /// the batch.
     DeadLetters(Result<(), ErrorCode>),
+    /// The broker's groups and logs.
+    Survey(GroupSurvey),
 }
 
 /// A reply to another broker's share group request, together with the request's correlation id.
@@ -83,11 +128,15 @@ enum WireShareReply {
     OffsetsReset,
     DeadLetters(Result<(), i16>),
     Backlog(Vec<Option<PartitionBacklog>>),
+    Survey(GroupSurvey),
 }
 
 impl ShareRequestEnvelope {
     /// Encodes the request for sending to a peer.
     pub fn encode(&self) -> Vec<u8> {
+        if self.body == SharePeerRequest::Survey {
+            return encode_message(&(self.correlation, SharePeerRequest::OffsetsReset(Vec::new()), true));
+        }
         let SharePeerRequest::Backlog(queries) = &self.body else { return encode_message(self) };
         let (partitions, backlog_offsets): (Vec<_>, Vec<_>) = queries.iter().cloned().unzip();
         encode_message(&(
@@ -97,7 +146,8 @@ impl ShareRequestEnvelope {
     }
 
     /// Decodes a request, or returns `None` if the bytes are malformed. Trailing bytes after a `HighWatermarks`
-    /// query make it a `Backlog` query. Other trailing bytes, which a later release may add, are ignored.
+    /// query make it a `Backlog` query, and after an empty `OffsetsReset` a `Survey`. Other trailing bytes, which a
+    /// later release may add, are ignored.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (request, trailing): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
         match request.body {
@@ -105,6 +155,9 @@ impl ShareRequestEnvelope {
                 let backlog_offsets: Vec<BacklogOffsets> = postcard::from_bytes(trailing).ok()?;
                 let body = SharePeerRequest::Backlog(partitions.into_iter().zip(backlog_offsets).collect());
                 Some(Self { body, ..request })
+            }
+            SharePeerRequest::OffsetsReset(keys) if keys.is_empty() && !trailing.is_empty() => {
+                Some(Self { body: SharePeerRequest::Survey, ..request })
             }
             body => Some(Self { body, ..request }),
         }
@@ -129,6 +182,7 @@ impl ShareReplyEnvelope {
                 WireShareReply::HighWatermarks(high_watermarks)
             }
             SharePeerReply::Backlog(backlogs) => WireShareReply::Backlog(backlogs),
+            SharePeerReply::Survey(survey) => WireShareReply::Survey(survey),
             SharePeerReply::OffsetsReset => WireShareReply::OffsetsReset,
             SharePeerReply::DeadLetters(result) => {
                 WireShareReply::DeadLetters(result.map_err(ErrorCode::code))
@@ -157,6 +211,7 @@ impl ShareReplyEnvelope {
             WireShareReply::Backlog(backlogs) => {
                 return Some((correlation, SharePeerReply::Backlog(backlogs)));
             }
+            WireShareReply::Survey(survey) => return Some((correlation, SharePeerReply::Survey(survey))),
             WireShareReply::OffsetsReset => return Some((correlation, SharePeerReply::OffsetsReset)),
             WireShareReply::DeadLetters(result) => {
                 return Some((correlation, SharePeerReply::DeadLetters(result.map_err(error))));
@@ -231,6 +286,36 @@ mod tests {
             let bytes = ShareReplyEnvelope::new(5, reply.clone()).encode();
             assert_eq!(ShareReplyEnvelope::decode(&bytes), Some((5, reply)));
         }
+    }
+
+    #[test]
+    fn survey_extends_a_request_without_effect() {
+        let encode = |body| ShareRequestEnvelope { correlation: 300, body }.encode();
+        let (survey, older) = (SharePeerRequest::Survey, SharePeerRequest::OffsetsReset(Vec::new()));
+        assert!(encode(survey.clone()).starts_with(&encode(older.clone())));
+        for body in [survey, older] {
+            assert_eq!(ShareRequestEnvelope::decode(&encode(body.clone())).map(|it| it.body), Some(body));
+        }
+    }
+
+    #[test]
+    fn the_slowest_share_group_holds_records_once_every_coordinator_has_replied() {
+        let partition =
+            |index| TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) };
+        let survey = |state, is_share, first| GroupSurvey {
+            positions: vec![GroupPosition {
+                group_id: format!("g{first}"),
+                is_share,
+                partition: partition(9),
+                unfinished: BacklogOffsets::starting_at(Offset(first)),
+            }],
+            share_states: vec![partition(state)],
+            logs: Vec::new(),
+        };
+        let surveys = [survey(0, true, 5), survey(1, true, 7), survey(1, false, 2)];
+        assert_eq!(GroupSurvey::share_holds(&surveys, 2), Some(SortedMap::from([(partition(9), Offset(5))])));
+        assert_eq!(GroupSurvey::share_holds(&surveys, 3), None, "one partition is reported twice");
+        assert_eq!(GroupSurvey::share_holds(&[], 0), Some(SortedMap::new()));
     }
 
     /// The first release with share groups supports only high watermark queries, and must be able to decode a

@@ -363,6 +363,7 @@ pub(crate) fn format_reply(reply: &GroupReply) -> String {
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
         GroupReply::ConsumerHeartbeat(_)
         | GroupReply::ConsumerDescribe(_)
+        | GroupReply::LogBounds(())
         | GroupReply::Skip(())
         | GroupReply::Expire(_)
         | GroupReply::StreamsHeartbeat(_)

@@ -219,7 +219,7 @@ impl PartitionCopyJob<'_> {
         if self.is_new_topic() && !self.pointer.is_tiered() {
             chunk = retire_producers(chunk);
         }
-        let (entry, parts) = chunk.seal(copy.id, entry.retention_timestamp);
+        let (entry, parts) = chunk.seal_aged_from(copy.id, entry.retention_timestamp);
         self.params.target.put(&entry.name(self.target).to_string(), parts).await?;
         self.params.progress.bytes_copied.fetch_add(entry.bytes, Relaxed);
         Ok(CopiedChunk { entry, damage: reader.damage, used_schemas })

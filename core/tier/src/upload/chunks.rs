@@ -254,7 +254,10 @@ impl UploadJob {
         let aborted = context.replica.producers().aborted().overlapping(chunk.footer.start, chunk.footer.end);
         chunk.set_aborted(planted!(PieceHasAborted, &aborted[..0], &aborted));
         let partition = self.writer.partition;
-        let (entry, parts) = chunk.seal(self.writer.new_id(), self.started_at);
+        let (entry, parts) = match context.log.arrival_time(chunk.footer.end) {
+            Some(arrival) => chunk.seal_aged_from(self.writer.new_id(), arrival),
+            None => chunk.seal(self.writer.new_id(), self.started_at),
+        };
         let pages = self.manifest.push(entry, context.settings.page_entries, || self.writer.new_id());
         self.puts.extend(
             pages

@@ -49,8 +49,7 @@ impl ExpiryLimits {
     /// the manifest's chunks. As in Kafka, size-based retention leaves at least `retention.bytes`.
     fn is_expired(&self, first: OldestChunk, manifest_bytes: u64) -> bool {
         let bytes_left = manifest_bytes.saturating_sub(first.bytes) + self.pending_bytes;
-        let is_too_old =
-            self.retention.age_ms_max.is_some_and(|ms| self.now.ms_since(first.retention_timestamp) > ms);
+        let is_too_old = self.retention.is_too_old(first.end, first.retention_timestamp, self.now);
         let exceeds_size_limit = self.retention.size_bytes_max.is_some_and(|bytes| bytes_left >= bytes);
         first.end <= self.start || is_too_old || exceeds_size_limit
     }

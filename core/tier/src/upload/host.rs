@@ -23,6 +23,11 @@ pub trait LocalLog: fmt::Debug {
     /// Returns the total size of the batches from the one that contains `offset` to the end of the log.
     fn bytes_from(&self, offset: Offset) -> u64;
 
+    /// Returns the time by which the records before offset `end` had arrived, if retention counts from that time.
+    fn arrival_time(&self, _end: Offset) -> Option<Timestamp> {
+        None
+    }
+
     /// Returns whether the log cleaner has processed any record that is still in the log.
     fn was_cleaned(&self) -> bool;
 

@@ -149,7 +149,7 @@ impl RewriteJob {
         let mut replacement = Vec::new();
         for chunk in [before, chunk, after].into_iter().filter(|chunk| chunk.footer.start < chunk.footer.end)
         {
-            let (entry, parts) = chunk.seal(self.writer.new_id(), replaced.retention_timestamp);
+            let (entry, parts) = chunk.seal_aged_from(self.writer.new_id(), replaced.retention_timestamp);
             puts.push_back(UploaderTask::Put { name: entry.name(partition), parts });
             replacement.push(entry);
         }

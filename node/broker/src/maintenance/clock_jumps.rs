@@ -120,7 +120,8 @@ pub(super) fn store_time(context: &MaintenanceContext) {
     context.checkpoints.put_last_run_time(context.shell.clock.time_to_persist());
 }
 
-fn has_expired_records_at(partition: &Partition, wall: Timestamp) -> bool {
+/// Whether this broker leads the partition, and its local log has records beyond the retention limits at `wall`.
+pub(super) fn has_expired_records_at(partition: &Partition, wall: Timestamp) -> bool {
     let has_expired = partition.with_replica_and_log(|replica, log| {
         replica.leader_epoch().is_some() && log.retention_log_start(replica.high_watermark(), wall).is_some()
     });

@@ -8,10 +8,12 @@
 use crate::maintenance::cleaning::LogCleaner;
 use crate::maintenance::clock_jumps::{ClockJumpMonitor, store_time};
 use crate::maintenance::recovery_points::RecoveryPointAdvancer;
+use crate::maintenance::retention::RetentionRounds;
 use crate::partition::checkpoints::Checkpoints;
 use crate::partition::{Partition, PartitionShell};
 use crate::registration::{BrokerMembership, session_limits};
 use crate::runtime::background::BackgroundWorker;
+use crate::share::ShareService;
 use crate::storage::log::{DataDir, DeletedLog, Log};
 use crate::view::NodeView;
 use highwater_core::config::BrokerConfig;
@@ -47,6 +49,8 @@ pub struct MaintenanceContext {
     /// The stored checkpoints of each partition's producer state and leader epochs, which shorten the next
     /// start.
     pub checkpoints: Checkpoints,
+    /// The node's share groups, whose client reaches the other brokers' coordinators.
+    pub shares: Arc<ShareService>,
 }
 
 /// The background worker that runs retention, compaction, checkpoints and file removal for all logs of a node.
@@ -60,6 +64,7 @@ pub(crate) struct MaintenanceWorker {
 #[derive(Debug, Default)]
 struct MaintenanceState {
     retention_at: Option<Instant>,
+    retention: RetentionRounds,
     cleaning_at: Option<Instant>,
     checkpoint_at: Option<Instant>,
     /// The earliest time at which the worker next stores the producer state and leader epochs of partitions
@@ -128,12 +133,16 @@ impl MaintenanceState {
         let initial = positive_duration(config.log_initial_task_delay_ms);
         let retention_interval = positive_duration(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {
+            self.retention.is_due = true;
+            self.retention_at = Some(now + retention_interval);
+        }
+        while let Some(round) = self.retention.poll(context) {
             let partitions = context.view.partition_table().all();
-            self.expired_segments.apply_retention(context, &partitions, now);
+            let delete = || self.expired_segments.apply_retention(context, &partitions, now);
+            self.retention.run(context, &partitions, round, delete);
             delete_expired_tail_copies(context, &partitions);
             self.clock_jumps.warn_if_retention_delayed(context, &partitions);
             self.check_free_space(context);
-            self.retention_at = Some(now + retention_interval);
         }
         let backoff = positive_duration(config.log_cleaner_backoff_ms);
         if *self.cleaning_at.get_or_insert(now + initial) <= now {
@@ -338,7 +347,7 @@ impl DeletedLogQueue {
 }
 
 /// Converts a setting in milliseconds into a duration of at least 1 ms.
-fn positive_duration(ms: i64) -> Duration {
+pub(super) fn positive_duration(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(1))
 }
 

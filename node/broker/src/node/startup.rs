@@ -175,6 +175,7 @@ impl Node {
             integrity: IntegrityStats::default(),
             rechecks: Arc::new(RecheckWorker::new(clock.clone())),
             log_limiter: Mutex::default(),
+            retention: Mutex::default(),
         });
         let broker_config = view.broker_config();
         let bucket = Bucket::new(open_store, &clock, &broker_config.tiering);
@@ -351,6 +352,7 @@ impl Node {
             membership: self.membership.clone(),
             data_dir: self.data_dir.clone(),
             checkpoints: self.checkpoints.clone(),
+            shares: self.shares.clone(),
         }
     }
 

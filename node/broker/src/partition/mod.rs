@@ -146,6 +146,8 @@ pub struct PartitionShell {
     pub rechecks: Arc<RecheckWorker>,
     /// Limits the rate of log messages about client requests that fail repeatedly.
     pub log_limiter: Mutex<LogRateLimiter<String>>,
+    /// What retention has learned about groups.
+    pub retention: Mutex<crate::maintenance::retention::RetentionStatus>,
 }
 
 impl PartitionShell {
@@ -501,16 +503,26 @@ impl Partition {
         Ok((state.cell.replica().high_watermark(), state.cell.replica().log_start()))
     }
 
+    /// Returns the offset from which no record may expire by age now, if there is one.
+    pub(crate) fn held_from(&self) -> Option<Offset> {
+        let is_default = self.config().is_retention_default;
+        is_default.then(|| self.shell.retention.lock().held_from(self.id, self.shell.clock.mono()))?
+    }
+
     /// Advances the log start offset as far as retention allows at `now`. Returns whether the offset advanced.
     /// Does nothing if the oldest records are only in the object store, because they must expire there first.
-    pub fn apply_retention(&self, now: Timestamp) -> Result<bool, CellPoisoned> {
+    pub(crate) fn apply_retention(&self, now: Timestamp) -> Result<bool, CellPoisoned> {
+        let held_from = self.held_from();
         self.step(|state, step_now| {
             let old_start = state.cell.replica().log_start();
             if old_start < state.cell.replica().local_start() {
                 // The oldest records are in the object store, and the uploader must expire those first.
                 return false;
             }
-            let new_start = state.storage.log.retention_log_start(state.cell.replica().high_watermark(), now);
+            let mut limits = state.storage.log.retention_limits();
+            limits.held_from = held_from;
+            let new_start =
+                state.storage.log.log_start_within(limits, state.cell.replica().high_watermark(), now);
             if let Some(log_start) = new_start {
                 state.cell.handle_input(step_now, ReplicaInput::Retain { log_start });
             }

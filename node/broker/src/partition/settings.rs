@@ -75,6 +75,7 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
         is_delete_policy: topic.cleanup_policy.delete,
         is_compact_policy: compact,
         retention_ms: topic.retention_ms,
+        is_retention_default: topic.is_retention_default,
         retention_bytes: topic.retention_bytes.map(|bytes| u64::try_from(bytes).unwrap_or(0)),
         dirty_billionths_min: billionths(topic.cleanable_dirty_ratio_min),
         compaction_lag_ms_min: topic.compaction_lag_ms_min,
@@ -151,6 +152,7 @@ pub fn coordinator_config(broker: &BrokerConfig, topic: &TopicConfig) -> Coordin
         members_max: usize::try_from(broker.group.size_max).unwrap_or(usize::MAX),
         offset_metadata_max: usize::try_from(broker.offsets.metadata_bytes_max).unwrap_or(0),
         offsets_retention: millis(broker.offsets.retention_ms),
+        spares_unread_offsets: broker.offsets.is_retention_default,
         offsets_retention_check_interval: millis(broker.offsets.retention_check_interval_ms),
         append_bytes_max,
         ..GroupConfig::default()

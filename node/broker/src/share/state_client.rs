@@ -9,6 +9,7 @@
 //! retries, and the coordinator recognises a write that it has already applied.
 
 use super::{ShareService, dead_letters};
+use crate::maintenance::survey::local_survey;
 use crate::partition::PartitionShell;
 use crate::peers::{FrameHandler, LinkWatcher};
 use crate::requests::backlog::LocalBacklogScan;
@@ -249,6 +250,11 @@ impl ShareStateClient {
                 let on_reply = move |backlogs| on_reply(SharePeerReply::Backlog(backlogs));
                 LocalBacklogScan::submit(self.shell.clone(), self.view.clone(), requested, on_reply);
             }
+            SharePeerRequest::Survey => {
+                let view = self.view.clone();
+                // A stalled disk can hold a partition's lock.
+                self.shell.jobs.submit(move || on_reply(SharePeerReply::Survey(local_survey(&view))));
+            }
             SharePeerRequest::OffsetsReset(keys) => {
                 if let Some(shares) = self.shares.upgrade() {
                     keys.iter().for_each(|key| shares.invalidate_cell(key));
@@ -269,9 +275,13 @@ impl ShareStateClient {
         let peers = self.shell.peers.clone();
         self.serve_locally(peer_request, move |reply| {
             let header = ShareReplyEnvelope::new(correlation, reply).encode();
+            let mut frame = Frame::new(FrameKind::ShareStateReply, VERSION, header);
+            // The survey of a broker with very many partitions exceeds a header.
+            if frame.header.len() > highwater_core::transport::FRAME_HEADER_BYTES_MAX {
+                frame.payload.push(std::mem::take(&mut frame.header));
+            }
             // If the reply is lost, the requester retries.
-            let _ =
-                peers.send(from, TrafficClass::Bulk, Frame::new(FrameKind::ShareStateReply, VERSION, header));
+            let _ = peers.send(from, TrafficClass::Bulk, frame);
         });
     }
 }
@@ -321,8 +331,10 @@ impl FrameHandler for ShareStateClient {
         let decoded = match kind {
             FrameKind::ShareState if is_known_version => ShareRequestEnvelope::decode(&frame.header)
                 .map(|request| self.handle_request(from.id, request)),
-            FrameKind::ShareStateReply if is_known_version => ShareReplyEnvelope::decode(&frame.header)
-                .map(|(correlation, reply)| self.complete_request(correlation, Ok(reply))),
+            FrameKind::ShareStateReply if is_known_version => {
+                ShareReplyEnvelope::decode(frame.payload.first().unwrap_or(&frame.header))
+                    .map(|(correlation, reply)| self.complete_request(correlation, Ok(reply)))
+            }
             _ => None,
         };
         if decoded.is_none() {

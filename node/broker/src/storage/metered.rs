@@ -257,6 +257,10 @@ impl Disk for MeteredDisk {
         self.disk.lock(path)
     }
 
+    fn modified_ms(&self, path: &Path) -> Option<i64> {
+        self.disk.modified_ms(path)
+    }
+
     fn inode(&self, path: &Path) -> Option<u64> {
         self.disk.inode(path)
     }

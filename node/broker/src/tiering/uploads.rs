@@ -159,7 +159,7 @@ impl UploadDriver {
         // Garbage collection relies on the topic existing in the metadata at the offset that is stamped on its
         // objects.
         let topic = image.topic_by_id(partition.id().topic_id)?;
-        let context = UploaderEnvironment {
+        let mut context = UploaderEnvironment {
             settings: UploaderSettings::new(
                 &partition.config(),
                 topic.is_internal(),
@@ -170,6 +170,7 @@ impl UploadDriver {
             ageing_time: self.shell.clock.ageing_time(),
             is_disk_nearly_full: self.is_disk_low.load(Ordering::Relaxed),
         };
+        context.settings.retention.held_from = partition.held_from();
         partition.next_task(uploader, &context).ok()
     }
 

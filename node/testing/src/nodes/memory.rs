@@ -94,6 +94,11 @@ impl Disk for MemoryStorage {
         if self.list(path)?.is_empty() { self.remove(path) } else { Err(ErrorKind::DirectoryNotEmpty.into()) }
     }
 
+    /// This disk has no clock, so a reopened log counts as just written.
+    fn modified_ms(&self, _: &Path) -> Option<i64> {
+        Some(i64::MAX)
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let entries = self.entries.lock();
         require_dir(&entries, dir)?;

@@ -1,6 +1,7 @@
 //! Direct access to a running node, bypassing the Kafka protocol.
 
 use super::host::{Spawner, run_on};
+use highwater_broker::maintenance::retention::run_retention;
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::FastForward;
 use highwater_core::coordinator::group::requests::{DescribeGroups, Expire, Skip};
@@ -18,6 +19,8 @@ use tokio::sync::oneshot;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Long enough for each background worker to run once.
 const WORKER_WAKEUP_TIME: Duration = Duration::from_millis(30);
+/// How long a skip waits for retention.
+const RETENTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct RunningNode {
@@ -61,12 +64,18 @@ impl RunningNode {
                 coordinator.request_coordinator(Skip(by), drop);
             }
             time.advance(by);
-            for partition in partitions {
-                // A broken partition deletes nothing.
-                let _ = partition.apply_retention(self.node.clock().timestamp());
-            }
         })
         .await
+    }
+
+    /// Deletes the expired records, and starts the check for expired offsets.
+    pub(crate) async fn apply_retention(&self) {
+        let node = self.node.clone();
+        // A node that has halted runs no retention.
+        run_on(&self.host, async move {
+            tokio::time::timeout(RETENTION_TIMEOUT, run_retention(node.shell())).await
+        })
+        .await;
     }
 
     /// Waits until due timers and background workers have run.

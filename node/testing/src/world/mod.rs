@@ -297,6 +297,7 @@ impl World {
             machine.advance(by).await;
         }
         for running in self.shared.reachable() {
+            running.apply_retention().await;
             running.catch_up().await;
         }
         self.shared.wait_until_in_sync().await

@@ -1,6 +1,6 @@
 //! A broker inside the test's process, whose clock the test advances.
 
-use super::client::{Client, FETCH_VERSION, Membership, with_retries};
+use super::client::{Client, FETCH_VERSION, Membership, accept, with_retries};
 use super::harness::TEST_TIMEOUT;
 use crate::retry::Retry;
 use highwater::broker::Broker;
@@ -8,12 +8,16 @@ use highwater::clock::{Clock, FastForward, WallClockOffset};
 use highwater::disk::RealDisk;
 use highwater::meta_store::SledMeta;
 use highwater::node::{NodeSetup, Platform};
+use highwater_broker::maintenance::retention::run_retention;
 use highwater_broker::runtime::Runtime;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
 use highwater_net_tcp::{SocketOptions, TcpListen};
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
+use highwater_protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic, FetchPartition, FetchRequest, FetchTopic,
+};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +115,56 @@ async fn advance_and_run_retention(time: &FastForward, client: &Client, by: Dura
     .await;
 }
 
+#[tokio::test]
+async fn the_default_retention_counts_from_arrival_even_after_a_restart() {
+    let (dir, time) = (tempfile::tempdir().unwrap(), FastForward::default());
+    let (broker, client) = start(dir.path(), &time).await;
+    client.create_topic("ancient", 1, &[("retention.ms", "604800000")]).await;
+    client.create_topic("t", 1, &[]).await;
+    client.append("t", 0, &[b"years old"]).await.unwrap();
+    advance_and_run_retention(&time, &client, 3 * 24 * HOUR).await;
+    broker.shutdown().await.unwrap();
+
+    let (broker, client) = start(dir.path(), &time).await;
+    for (days, expected) in [(3, ErrorCode::None), (2, ErrorCode::OffsetOutOfRange)] {
+        advance_and_run_retention(&time, &client, days * 24 * HOUR).await;
+        // The first pass may not have reached this topic yet.
+        advance_and_run_retention(&time, &client, HOUR).await;
+        assert_eq!(client.fetch("t", 0, 0).await.error_code, expected, "after {days} more days");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_finding_names_the_share_group_that_holds_records_back() {
+    let (dir, time) = (tempfile::tempdir().unwrap(), FastForward::default());
+    let (broker, client) = start(dir.path(), &time).await;
+    client.create_topic("t", 1, &[]).await;
+    client.append("t", 0, &[b"job"]).await.unwrap();
+    // A group's first member creates the offsets topic.
+    client.join("other").await;
+    for (start_offset, is_held) in [(0, true), (1, false)] {
+        let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset }];
+        let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".to_owned(), partitions }];
+        let request = AlterShareGroupOffsetsRequest { group_id: "cooks".to_owned(), topics };
+        with_retries("the reset", async || {
+            let response = client.connection.send(&request).await?;
+            accept(response.error_code)?;
+            accept(response.responses[0].partitions[0].error_code)
+        })
+        .await;
+        wait_until("the finding follows the group", async || {
+            time.advance(8 * 24 * HOUR);
+            run_retention(broker.node().shell()).await;
+            let findings = broker.node().health_findings();
+            findings.iter().any(|it| it.kind == "retention_held" && it.problem.contains("cooks")) == is_held
+        })
+        .await;
+        assert_eq!(client.fetch("t", 0, 0).await.error_code == ErrorCode::None, is_held);
+    }
+    broker.shutdown().await.unwrap();
+}
+
 /// Returns whether the record and the committed offset still exist.
 async fn are_retained(client: &Client) -> (bool, bool) {
     (client.fetch("t", 0, 0).await.error_code == ErrorCode::None, client.committed("g", "t", 0).await == 1)
@@ -121,7 +175,7 @@ async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
     let (dir, time, error) =
         (tempfile::tempdir().unwrap(), FastForward::default(), WallClockOffset::default());
     let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
-    client.create_topic("ancient", 1, &[]).await;
+    client.create_topic("ancient", 1, &[("retention.ms", "604800000")]).await;
     client.create_topic("t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     client.append("t", 0, &[b"young"]).await.unwrap();
     let member = client.join("g").await;
@@ -157,7 +211,7 @@ async fn an_offset_that_is_committed_while_the_clock_is_behind_survives_its_corr
     let time = FastForward::default();
     let error = WallClockOffset::default();
     let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
-    client.create_topic("ancient", 1, &[]).await;
+    client.create_topic("ancient", 1, &[("retention.ms", "604800000")]).await;
     client.create_topic("t", 1, &[]).await;
     // A group's first member creates the offsets topic.
     client.join("other").await;

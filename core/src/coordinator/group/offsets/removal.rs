@@ -12,8 +12,10 @@ use super::super::{
     DeletedTopic, Group, GroupEvent, GroupPlanner, GroupReply, GroupTable, GroupTimer, records,
 };
 use super::copied::COPIED_EPOCH;
-use crate::ids::{PartitionIndex, Token};
+use crate::ids::{Offset, PartitionIndex, Token, TopicPartition};
+use crate::metadata::MetadataImage;
 use crate::share::REDRIVES_GROUP;
+use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 use crate::{guard, planted};
 
@@ -109,6 +111,42 @@ impl GroupPlanner<'_> {
         }
     }
 
+    /// Finds the offsets that may expire under the default retention, and starts a check for expired offsets.
+    ///
+    /// A group keeps all its offsets in a topic while one of them points at a stored record, and for one more
+    /// retention period, in which it can learn that its unread records were deleted. A log that is missing from
+    /// `logs` may have such a record.
+    pub(in super::super) fn note_log_bounds(
+        &mut self,
+        groups: &mut GroupTable,
+        token: Token,
+        image: &MetadataImage,
+        logs: &SortedMap<TopicPartition, (Offset, Offset)>,
+    ) {
+        groups.unread_at.retain(|_, at| self.now.mono.since(*at) < self.config.offsets_retention);
+        for (group_id, topics) in &self.durable.offsets {
+            for (name, offsets) in topics {
+                let key = (group_id.clone(), name.clone());
+                let mut is_known = true;
+                for (&partition, value) in offsets {
+                    let Some(topic) = image.topic(name) else { break };
+                    match logs.get(&TopicPartition { topic_id: topic.id, partition }) {
+                        Some((start, end)) if (start.0..end.0).contains(&value.offset) => {
+                            groups.unread_at.insert(key.clone(), self.now.mono);
+                        }
+                        Some(_) => {}
+                        None => is_known &= !topic.partitions.contains_key(&partition),
+                    }
+                }
+                if is_known && !groups.unread_at.contains_key(&key) {
+                    groups.expirable.insert(key);
+                }
+            }
+        }
+        self.plan.arm(GroupTimer::OffsetExpiry, self.now.mono);
+        self.plan.reply_now(token, GroupReply::LogBounds(()));
+    }
+
     /// Removes expired offsets, and unused groups that have no offsets left. Re-arms the timer for the next
     /// check.
     pub(in super::super) fn expire_offsets(&mut self, groups: &mut GroupTable) {
@@ -128,6 +166,8 @@ impl GroupPlanner<'_> {
                 emptied.push(group_id.to_owned());
             }
         }
+        // New records can arrive before the next check.
+        groups.expirable.clear();
         for group_id in emptied {
             if self.durable.groups.contains_key(&group_id) {
                 self.plan.append(records::group_tombstone(&group_id));
@@ -162,8 +202,12 @@ impl GroupPlanner<'_> {
         let mut all_expired = has_no_pending;
         for (topic, partitions) in topics {
             let is_in_use = group.is_subscribed_to(topic) || groups.copy_reported_at.contains_key(topic);
+            let is_spared = self.config.spares_unread_offsets
+                && !groups.expirable.contains(&(group_id.to_owned(), topic.clone()));
             for (partition, offset) in partitions {
+                // A commit can set its own retention.
                 if !is_in_use
+                    && (!is_spared || offset.expire_timestamp != Timestamp::NONE.0)
                     && self.is_expired(offset, retention_start)
                     && !self.durable.pending.contains(group_id, topic, *partition)
                 {

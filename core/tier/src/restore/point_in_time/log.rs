@@ -531,7 +531,7 @@ impl<'a> LogExtension<'a> {
             let chunk =
                 built.unwrap_or(crate::chunk::Chunk::lost(excerpt.offsets.start, excerpt.offsets.end));
             let is_lost = chunk.footer.is_lost();
-            let (entry, parts) = chunk.seal(new_id(), excerpt.source.retention_timestamp);
+            let (entry, parts) = chunk.seal_aged_from(new_id(), excerpt.source.retention_timestamp);
             let object =
                 if is_lost { PlannedObject::Encoded(parts) } else { PlannedObject::Excerpt(excerpt) };
             objects.insert(entry.name(partition), object);

@@ -97,6 +97,7 @@ pub(super) struct MemoryLog {
     pub(super) start: Offset,
     pub(super) batches: Vec<StampedBatch>,
     pub(super) compaction_count: u64,
+    pub(super) arrival_time: Option<Timestamp>,
     pub(super) producer_snapshot: Option<Arc<ProducerSnapshot>>,
 }
 
@@ -132,6 +133,10 @@ impl LocalLog for MemoryLog {
 
     fn bytes_from(&self, offset: Offset) -> u64 {
         self.batches_between(offset, self.end()).map(|batch| batch.size_bytes() as u64).sum()
+    }
+
+    fn arrival_time(&self, _: Offset) -> Option<Timestamp> {
+        self.arrival_time
     }
 
     fn was_cleaned(&self) -> bool {

@@ -294,6 +294,23 @@ fn delete_records_waits_for_the_pointer_but_not_for_the_store() {
 }
 
 #[test]
+fn the_default_retention_counts_from_arrival_and_spares_held_records() {
+    let mut harness = UploadHarness::leader(tiered_settings());
+    harness.log.arrival_time = Some(highwater_core::time::Timestamp(100_000));
+    harness.produce_records(41);
+    harness.run();
+    harness.settings.retention = RetentionLimits::new(true, Some(5_000), None);
+    harness.advance_seconds(50);
+    harness.run();
+    assert_eq!(harness.tier_offsets(), (0, 40, 41), "the timestamps are older than the arrival");
+
+    harness.settings.retention.held_from = Some(Offset(23));
+    harness.advance_seconds(100);
+    harness.run();
+    assert_eq!((harness.tier_offsets(), harness.uploaded_offsets()), ((22, 40, 41), offsets(22..41)));
+}
+
+#[test]
 fn retention_counts_both_tiers_and_each_byte_once() {
     let mut harness = UploadHarness::leader(tiered_settings());
     harness.produce_records(41);

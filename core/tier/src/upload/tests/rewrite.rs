@@ -62,6 +62,7 @@ fn a_slow_partition_keeps_few_chunks_and_its_aborted_transactions() {
         page_entries: 128,
         ..backup_settings()
     });
+    harness.log.arrival_time = Some(Timestamp(9_000));
     harness.produce(transactional_batch(7, 0));
     harness.produce(marker(7, TransactionMarker::Abort));
     for _ in 0..100 {
@@ -72,6 +73,11 @@ fn a_slow_partition_keeps_few_chunks_and_its_aborted_transactions() {
     }
     assert_eq!(harness.uploaded_offsets(), offsets(0..102));
     assert_eq!(harness.chunks()[0].0.aborted_within(Offset(0), Offset(1)).len(), 1);
+    assert_eq!(
+        harness.pointer().oldest.retention_timestamp,
+        Timestamp(9_000),
+        "a merge keeps the arrival time"
+    );
 }
 
 /// Returns the entry of a chunk with the single offset `offset`, which is also its timestamp.

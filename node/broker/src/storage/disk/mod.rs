@@ -245,6 +245,12 @@ pub trait Disk: Debug + Send + Sync {
         None
     }
 
+    /// Returns when the file at `path` was last written, in milliseconds since 1970, or `None` if that is unknown.
+    /// Without it, the default retention of a reopened log counts from the records' timestamps.
+    fn modified_ms(&self, _path: &Path) -> Option<i64> {
+        None
+    }
+
     /// Returns a view of this disk that never uses the space reserved for a full disk ([`SpareSpace`]), for
     /// work that can be postponed. Returns `None` if this disk reserves no space.
     fn without_spare_room(&self) -> Option<Arc<dyn Disk>> {

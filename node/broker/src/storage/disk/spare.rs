@@ -355,6 +355,10 @@ impl Disk for SpareSpaceDisk {
         self.0.disk.lock(path)
     }
 
+    fn modified_ms(&self, path: &Path) -> Option<i64> {
+        self.0.disk.modified_ms(path)
+    }
+
     fn inode(&self, path: &Path) -> Option<u64> {
         self.0.disk.inode(path)
     }

@@ -141,6 +141,7 @@ impl Log {
     ) -> Submitted<AppendInfo, LogError> {
         let active = self.segments.last_mut().expect("a log has at least one segment");
         let position = active.size;
+        active.written = now;
         let written = active.append(batches, &self.config, &self.context.writeback);
         let pending_op = match self.poison_on_error(written) {
             Ok(pending_op) => pending_op,

@@ -276,7 +276,8 @@ impl Log {
         rename(copy.index.path(), &index_path)?;
         copy.index.set_path(&index_path);
         self.flush.mark_dir_changed();
-        let segment = Segment::with_files(base, end, copy.size, copy.file, copy.index, now);
+        let mut segment = Segment::with_files(base, end, copy.size, copy.file, copy.index, now);
+        segment.written = old.last().map_or(now, |newest| newest.written);
         self.segments.insert(first, segment);
         Ok(())
     }

@@ -21,6 +21,8 @@ pub struct LogConfig {
     pub is_compact_policy: bool,
     /// `retention.ms`, or `None` for no time limit.
     pub retention_ms: Option<i64>,
+    /// Whether nobody has set `retention.ms`, so that it counts from a segment's last write at the earliest.
+    pub is_retention_default: bool,
     /// `retention.bytes`, or `None` for no size limit.
     pub retention_bytes: Option<u64>,
     /// `min.cleanable.dirty.ratio`, multiplied by 1,000,000,000.
@@ -60,6 +62,7 @@ impl Default for LogConfig {
             is_delete_policy: true,
             is_compact_policy: false,
             retention_ms: Some(7 * 24 * 3_600_000),
+            is_retention_default: false,
             retention_bytes: None,
             dirty_billionths_min: 500_000_000,
             compaction_lag_ms_min: 0,

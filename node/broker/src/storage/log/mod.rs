@@ -517,18 +517,30 @@ impl Log {
     /// Only offsets below `bound` (the high watermark) may be deleted. Pass the result to
     /// [`Log::advance_log_start`].
     pub fn retention_log_start(&self, bound: Offset, now: Timestamp) -> Option<Offset> {
+        self.log_start_within(self.retention_limits(), bound, now)
+    }
+
+    /// Returns the limits of the log's own settings.
+    pub(crate) fn retention_limits(&self) -> RetentionLimits {
         let LogConfig { is_delete_policy, retention_ms, retention_bytes, .. } = self.config;
-        self.log_start_within(
-            RetentionLimits::new(is_delete_policy, retention_ms, retention_bytes),
-            bound,
-            now,
-        )
+        RetentionLimits::new(is_delete_policy, retention_ms, retention_bytes)
     }
 
     /// Like [`Log::retention_log_start`], but applies `limits` instead of the log's own settings.
     pub fn log_start_within(&self, limits: RetentionLimits, bound: Offset, now: Timestamp) -> Option<Offset> {
-        let retention = plan_retention(&self.summaries(), self.log_start, bound, now, limits)?;
+        let retention = plan_retention(&self.retention_summaries(), self.log_start, bound, now, limits)?;
         Some(retention.log_start).filter(|new_start| *new_start > self.log_start)
+    }
+
+    /// Like [`Log::summaries`], with the times from which `retention.ms` counts.
+    pub(crate) fn retention_summaries(&self) -> Vec<SegmentSummary> {
+        let mut summaries = self.summaries();
+        if self.config.is_retention_default {
+            for (summary, segment) in summaries.iter_mut().zip(&self.segments) {
+                summary.max_timestamp = summary.max_timestamp.max(segment.written);
+            }
+        }
+        summaries
     }
 
     /// Returns the summary of each segment that the retention policy needs.

@@ -176,6 +176,7 @@ impl LogRecovery<'_> {
             })?;
             segments.push(self.create_first_segment(base)?);
         }
+        segments.iter_mut().for_each(|segment| segment.load_write_time(&*self.context.disk, self.now));
         let active = segments.last_mut().expect("a segment was just created if there was none");
         active.load_first_timestamp()?;
         if active.end < point.flushed {

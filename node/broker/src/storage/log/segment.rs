@@ -114,6 +114,8 @@ pub(super) struct Segment {
     pub(super) file: Arc<SegmentFile>,
     pub(super) index: SegmentIndex,
     pub(super) created: Timestamp,
+    /// The time of the last append. After a restart, the file's modification time stands in for it.
+    pub(super) written: Timestamp,
     /// The largest timestamp of the segment's first batch, from which `segment.ms` counts. `None` if the
     /// segment is empty or the timestamp has not been loaded.
     pub(super) first_timestamp: Option<Timestamp>,
@@ -173,6 +175,7 @@ impl Segment {
             file,
             index,
             created,
+            written: created,
             first_timestamp: None,
             aborted: None,
             blocks: SegmentAllocation::new(size),
@@ -415,6 +418,13 @@ impl Segment {
             end = batch.header.next_offset();
         }
         Ok(end)
+    }
+
+    /// Reads the time of the last append from the file, after a restart at `now`.
+    pub(super) fn load_write_time(&mut self, disk: &dyn Disk, now: Timestamp) {
+        if self.size > 0 {
+            self.written = disk.modified_ms(&self.file.path()).map_or(Timestamp::NONE, Timestamp).min(now);
+        }
     }
 
     /// Reads the first batch's timestamp, from which `segment.ms` counts.

@@ -101,6 +101,12 @@ impl LocalLog for Log {
         self.segments[first..].iter().map(|segment| segment.size).sum::<u64>() - skipped
     }
 
+    fn arrival_time(&self, end: Offset) -> Option<highwater_core::time::Timestamp> {
+        let segment = self.segments.get(self.segments.partition_point(|segment| segment.end < end))?;
+        // The time is negative if the disk does not record it.
+        Some(segment.written).filter(|written| self.config.is_retention_default && written.0 >= 0)
+    }
+
     fn was_cleaned(&self) -> bool {
         self.cleaned_through > self.log_start
     }

@@ -31,8 +31,7 @@ async fn a_stalled_client_delays_no_other_stream_and_misses_no_record() {
     // Enough data to overflow the socket buffers.
     const RECORDS: u8 = 10;
     let text = |n| char::from(b'a' + n).to_string().repeat(900_000);
-    // The test client's timestamps are old, so the first retention check would delete the records of a slow run.
-    let node = Node::start(1, &["log.retention.ms=-1"]).await;
+    let node = Node::start(1, &[]).await;
     let mut stalled = node.follow("");
     let mut reading = node.follow("");
     for n in 0..RECORDS {
