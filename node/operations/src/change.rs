@@ -1,4 +1,4 @@
-//! Dry runs, and the errors of operations that make several changes.
+//! Dry runs, refusals of harmful changes, and the errors of operations that make several changes.
 
 use crate::CliError;
 use highwater_core::sorted::SortedSet;
@@ -32,6 +32,17 @@ pub enum IfMissing {
     Fail,
     /// Reports the name as missing, and succeeds.
     Skip,
+}
+
+/// Fails if a change has `risks` that the user has not accepted with `--force`.
+pub fn require_force(force: bool, risks: &[String]) -> Result<(), CliError> {
+    if force || risks.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "{}\n  nothing was changed; to continue anyway, add --force",
+        risks.join("\n")
+    )))
 }
 
 /// Appends an indented line to an error, and keeps the error's kind.

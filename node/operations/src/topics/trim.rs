@@ -58,7 +58,14 @@ pub struct TrimmedPartition {
 }
 
 /// Plans the trim, and deletes the records if `execute` is set, after an attempt to update the topic's backup.
-pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool) -> Result<Trim, CliError> {
+/// Without `force`, fails if the backup lacks any of these records.
+pub async fn trim(
+    cluster: &Client,
+    scope: &Scope,
+    before: Before,
+    execute: bool,
+    force: bool,
+) -> Result<Trim, CliError> {
     let metadata = cluster.refresh(Some(&[&scope.topic])).await;
     let metadata = metadata.map_err(|error| CliError::of_topic(&scope.topic, &error))?;
     if metadata.topics.iter().any(|topic| topic.is_internal) {
@@ -80,13 +87,9 @@ pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool
         )));
     }
     if trim.records > 0 {
-        let topics = std::slice::from_ref(&scope.topic);
-        let unsaved = if execute {
-            unsaved::find_after_upload(cluster, topics).await
-        } else {
-            unsaved::find(cluster, topics).await
-        };
+        let unsaved = unsaved::find(cluster, std::slice::from_ref(&scope.topic), execute).await;
         trim.unsaved = trim.deleted_part(unsaved);
+        trim.unsaved.check(force)?;
     }
     if execute {
         trim.execute(cluster).await?;

@@ -2,11 +2,14 @@
 //!
 //! Uploads stop at the last stable offset, so an open transaction also holds back the later records of other producers.
 
-use crate::change::distinct;
+use super::settings;
+use crate::change::{distinct, require_force};
 use crate::client::Client;
 use crate::offsets::{self, EARLIEST, LATEST, PartitionName};
 use crate::random::random;
-use crate::tiers;
+use crate::{CliError, tiers};
+use highwater_core::config::REMOTE_COPY_DISABLE;
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::text::format_name_list;
@@ -27,7 +30,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How to save the records while their topic still exists.
-pub const REMEDY: &str = "to save them, run `highwater backup now TOPIC` before the deletion; it names any obstacle, and \
+const REMEDY: &str = "to save them, run `highwater backup now TOPIC` before the deletion; it names any obstacle, and \
     waits for open transactions, which `highwater txn list` shows and `highwater txn abort ID` ends";
 
 /// The reason why records are not in the backup.
@@ -93,6 +96,11 @@ impl UnsavedRecords {
     pub fn retain(&mut self, is_selected: impl Fn(&PartitionName) -> bool) {
         self.ranges.retain(|range| is_selected(&range.partition));
         self.unchecked.retain(is_selected);
+    }
+
+    /// Fails if records may be lost, unless the user has accepted that with `force`.
+    pub fn check(&self, force: bool) -> Result<(), CliError> {
+        require_force(force, self.describe().map(|loss| format!("{loss}\n  {REMEDY}")).as_slice())
     }
 
     /// Describes the loss, if there may be any.
@@ -180,9 +188,14 @@ impl LogOffsets {
     }
 }
 
+/// Finds the records of `topics` that a deletion would lose. If the caller will `execute` it, first tries to save them.
+pub async fn find(cluster: &Client, topics: &[String], execute: bool) -> UnsavedRecords {
+    if execute { find_after_upload(cluster, topics).await } else { predict(cluster, topics).await }
+}
+
 /// Predicts the ranges that the last backup of `topics` will lack. Waits only briefly for the leaders, because a topic
-/// without leaders must remain deletable.
-pub async fn find(cluster: &Client, topics: &[String]) -> UnsavedRecords {
+/// without leaders must remain deletable with `--force`.
+async fn predict(cluster: &Client, topics: &[String]) -> UnsavedRecords {
     let status = match query_status(cluster, &BackupControlRequest::AuditedStatus).await {
         // The audit of a large store can outlast the timeout.
         Err(Cause::ControllerTimeout) => query_status(cluster, &BackupControlRequest::Status).await,
@@ -198,9 +211,9 @@ pub async fn find(cluster: &Client, topics: &[String]) -> UnsavedRecords {
     UnsavedRecords { ranges: ranges.collect(), unchecked }
 }
 
-/// Like [`find`], but first backs up the pending records, and so also finds the failures that only an upload reveals.
+/// Like [`predict`], but first backs up the pending records, and so also finds the failures that only an upload reveals.
 /// In the time that the upload leaves, the cluster replaces the objects that the store has lost.
-pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> UnsavedRecords {
+async fn find_after_upload(cluster: &Client, topics: &[String]) -> UnsavedRecords {
     let status = query_status(cluster, &BackupControlRequest::Status).await;
     let LeaderOffsets { logs, unchecked } = query_leaders(cluster, topics, status.as_ref().ok()).await;
     if logs.is_empty() {
@@ -224,6 +237,9 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> UnsavedRe
     {
         missing = unrepaired;
     }
+    if let Ok(status) = &status {
+        back_up_groups(cluster, status).await;
+    }
     let ranges = logs.iter().filter_map(|log| {
         if let Some(lost) = log.lost_with(&missing) {
             return Some(lost);
@@ -234,6 +250,16 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> UnsavedRe
         }
     });
     UnsavedRecords { ranges: ranges.collect(), unchecked }
+}
+
+/// Uploads the groups' latest offsets, which come back with a restored topic. After a failure, a restore uses older ones.
+async fn back_up_groups(cluster: &Client, status: &BackupOverview) {
+    let mut topics = Vec::from([OFFSETS_TOPIC, SHARE_STATE_TOPIC].map(str::to_owned));
+    topics.retain(|name| status.topics.iter().any(|topic| topic.name == *name));
+    // A request without topics would upload all of them.
+    if !topics.is_empty() {
+        let _ = timeout(SEARCH_TIMEOUT, back_up(cluster, &topics, BackupMode::UploadOnly)).await;
+    }
 }
 
 /// Queries each topic separately, so that an unresponsive leader leaves only its own topics unchecked.
@@ -264,11 +290,14 @@ async fn query_topic(cluster: Client, name: String, status: Option<TopicBackupSt
         SortedMap::from_iter(tiers.into_iter().flatten().map(|(name, tiers)| (name, tiers.store_end_offset)));
     let mut unchecked = SortedSet::from_iter(uploads.keys().cloned());
     if let Some(status) = status {
+        let is_paused = !status.is_upload_enabled && has_paused_uploads(&cluster, &name).await;
         for (saved, index) in status.backup_ends.iter().zip(0..) {
-            let partition = PartitionName::new(&name, index);
-            if status.is_upload_enabled || saved.is_some_and(|(end, _)| end.0 > 0) {
-                unchecked.insert(partition.clone());
+            // An untiered topic in a cluster without `highwater.tiering.backup` has no backup that could lack records.
+            if !(status.is_upload_enabled || is_paused || saved.is_some_and(|(end, _)| end.0 > 0)) {
+                continue;
             }
+            let partition = PartitionName::new(&name, index);
+            unchecked.insert(partition.clone());
             // A leader reports nothing for a partition whose uploads have never been on.
             if !status.is_upload_enabled {
                 uploads.entry(partition).or_insert(saved.map(|(end, _)| end.0));
@@ -280,6 +309,11 @@ async fn query_topic(cluster: Client, name: String, status: Option<TopicBackupSt
         unchecked.remove(&log.partition);
     }
     LeaderOffsets { logs, unchecked: unchecked.into_iter().collect() }
+}
+
+async fn has_paused_uploads(cluster: &Client, topic: &str) -> bool {
+    let settings = settings::describe(cluster, topic).await.unwrap_or_default();
+    settings.iter().any(|it| it.name == REMOTE_COPY_DISABLE && it.value.as_deref() == Some("true"))
 }
 
 /// Queries the partitions in `uploads`, which holds the end of each one's uploads. Returns `None` if a query fails.

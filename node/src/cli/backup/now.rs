@@ -346,7 +346,7 @@ fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
         "a tiered topic still refers to them after a restore with --skip-damaged\n  \
          to keep all other records, copy the topic with `highwater restore URL --topic TOPIC --as NEW --skip-damaged --download \
          --set remote.storage.enable=false` \
-         from the current branch, delete the original, and add --skip-lost here\n  \
+         from the current branch, delete the original with --force, and add --skip-lost here\n  \
          or give up their records and all earlier ones with `highwater topic trim TOPIC:N --before-offset OFFSET --execute`; \
          `highwater restore URL --dry-run` shows the offsets"
     };

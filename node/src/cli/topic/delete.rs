@@ -24,8 +24,8 @@ pub(in crate::cli) struct DeleteArgs {
     /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Delete a mirror's copy or promoted topic even if consumers are reading it, or it has records that a new copy may
-    /// not bring back
+    /// Delete the topics even if their backup lacks records. Also delete a mirror's copy or promoted topic even if
+    /// consumers are reading it, or it has records that a new copy may not bring back
     #[arg(long)]
     force: bool,
     /// In a rollback or after a rehearsal, discard the records that were produced since the topic became writable. Unlike
@@ -50,20 +50,23 @@ struct DeletionReport<'a> {
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let mode = args.dry_run.mode();
     let (outcome, failures, mut not_backed_up, losses) = args.connect.run(|cluster| async move {
+        let not_backed_up = unsaved::find(&cluster, &args.topics, !mode.is_dry_run()).await;
         let losses = MirrorLosses::find(&cluster, &args.topics).await;
         if !args.force {
             let produced =
                 if args.discard_produced { ProducedRecords::Discard } else { ProducedRecords::Protect };
-            // `--force` overrides both checks, so the refusal reports both.
-            let checks = [losses.check(produced), losses.check_consumers(&cluster).await];
+            // `--force` overrides all checks, so the refusal reports all.
+            let checks = [
+                losses.check(produced),
+                losses.check_consumers(&cluster).await,
+                not_backed_up.check(args.force),
+            ];
             CliError::combine(Vec::from_iter(checks.into_iter().filter_map(Result::err)))?;
         }
         if mode.is_dry_run() {
-            let not_backed_up = unsaved::find(&cluster, &args.topics).await;
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
             return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up, losses));
         }
-        let not_backed_up = unsaved::find_after_upload(&cluster, &args.topics).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
         Ok((outcome, failures, not_backed_up, losses))
     })?;
@@ -79,9 +82,6 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         })?;
     }
     losses.warnings(&outcome.deleted).into_iter().for_each(note);
-    if let Some(loss) = report.not_backed_up.describe() {
-        let after_deletion = "their producers must send them again; `highwater backup now TOPIC` before a deletion saves them, or names the obstacle";
-        note(format!("{loss}\n  {}", mode.wording(after_deletion, unsaved::REMEDY)));
-    }
+    report.not_backed_up.describe().into_iter().for_each(note);
     CliError::combine(failures)
 }

@@ -12,7 +12,6 @@ use highwater_operations::CliError;
 use highwater_operations::offsets::Scope;
 use highwater_operations::permissions;
 use highwater_operations::topics::trim::{Before, Trim, trim};
-use highwater_operations::topics::unsaved;
 
 /// Flags of `highwater topic trim`.
 #[derive(Debug, Args)]
@@ -41,6 +40,9 @@ pub(in crate::cli) struct TrimArgs {
     /// deletion stops at the first record with this timestamp or a later one
     #[arg(long, value_name = "TIME", group = "before", allow_hyphen_values = true, value_parser = datetime::parse)]
     before_time: Option<Timestamp>,
+    /// Delete the records even if the topic's backup lacks them
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     execute: ExecuteArgs,
     #[command(flatten)]
@@ -58,7 +60,7 @@ pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
         }
     };
     let trimmed = args.connect.run(|cluster| async move {
-        let trimmed = trim(&cluster, &args.topic, before, args.execute.is_set()).await?;
+        let trimmed = trim(&cluster, &args.topic, before, args.execute.is_set(), args.force).await?;
         if !trimmed.executed {
             permissions::check_topics(&cluster, std::slice::from_ref(&trimmed.topic), Operation::Delete)
                 .await?;
@@ -66,9 +68,7 @@ pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
         Ok(trimmed)
     })?;
     output.print_change(args.execute.mode(), &trimmed, human)?;
-    if let Some(loss) = trimmed.unsaved.describe() {
-        note(if trimmed.executed { loss } else { format!("{loss}\n  {}", unsaved::REMEDY) });
-    }
+    trimmed.unsaved.describe().into_iter().for_each(note);
     if !trimmed.executed && !output.is_json() {
         note("nothing is deleted yet; --execute deletes the records permanently");
     }

@@ -89,6 +89,9 @@ impl<A: Action> ActionRequest<A> {
 struct ActionOptions {
     #[serde(default)]
     execute: bool,
+    /// Whether the user accepts the risks for which the action's command needs `--force`.
+    #[serde(default)]
+    force: bool,
     /// The name that the user has typed as confirmation.
     confirm: Option<String>,
     /// The fingerprint from the preview, if there was one.

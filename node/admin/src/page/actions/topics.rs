@@ -187,7 +187,8 @@ impl Action for Empty {
     async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         options.require_confirmation(&self.topic)?;
         let trimmed =
-            trim(&client(viewer)?, &all_partitions(&self.topic), Before::End, options.execute).await?;
+            trim(&client(viewer)?, &all_partitions(&self.topic), Before::End, options.execute, options.force)
+                .await?;
         let unsaved_loss = trimmed.unsaved.describe();
         if options.execute {
             let suffix = unsaved_loss.map(|loss| format!("; {loss}")).unwrap_or_default();
@@ -200,7 +201,7 @@ impl Action for Empty {
             ));
         }
         let text = "the topic keeps its partitions and settings, and its offsets are not reset";
-        let warnings = Vec::from_iter(unsaved_loss.map(|loss| format!("{loss}; {}", unsaved::REMEDY)));
+        let warnings = Vec::from_iter(unsaved_loss);
         Ok(Outcome { losses: vec![all_records(&trimmed)], warnings, ..Outcome::new(text.to_owned()) })
     }
 }
@@ -226,9 +227,12 @@ impl Action for Delete {
         let topic = &self.topic;
         options.require_confirmation(topic)?;
         let cluster = client(viewer)?;
-        let unsaved_loss = unsaved::find(&cluster, std::slice::from_ref(topic)).await.describe();
+        let topics = std::slice::from_ref(topic);
+        let unsaved = unsaved::find(&cluster, topics, options.execute).await;
+        unsaved.check(options.force)?;
+        let unsaved_loss = unsaved.describe();
         if options.execute {
-            into_result(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
+            into_result(delete(&cluster, topics, false).await?)?;
             let suffix = unsaved_loss.map(|loss| format!("; {loss}")).unwrap_or_default();
             return Ok(Outcome::new(format!("topic {topic} deleted{suffix}")));
         }
@@ -239,8 +243,7 @@ impl Action for Delete {
         };
         let mut losses = Vec::from_iter(describe_internal_state(viewer, topic));
         losses.extend([records, "its settings, and every group's offsets in it".to_owned()]);
-        let warnings = Vec::from_iter(unsaved_loss.map(|loss| format!("{loss}; {}", unsaved::REMEDY)));
-        Ok(Outcome { losses, warnings, ..Outcome::default() })
+        Ok(Outcome { losses, warnings: Vec::from_iter(unsaved_loss), ..Outcome::default() })
     }
 }
 

@@ -12,7 +12,9 @@ pub(super) fn write(drill: &mut Drill, topic: &str, partition: i64, padding: usi
     let text = format!("record-{}", drill.unique_number());
     let input =
         if padding == 0 { format!("echo {text}") } else { format!("printf '{text} %0{padding}d\\n' 0") };
-    let produce = highwater_within(drill.command_seconds(), &format!("produce {topic} -p {partition}"));
+    // With a format, the command does not wait for a schema registry that has no leader.
+    let args = format!("produce {topic} -p {partition} --value-format raw");
+    let produce = highwater_within(drill.command_seconds(), &args);
     let output = drill.run(&format!("{input} | {produce}"));
     let key = Key::Record { topic: topic.to_owned(), partition, text };
     if output.is_ok() {
@@ -193,7 +195,7 @@ pub(super) fn topic(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
         return Ok(());
     }
     if may_exist {
-        let outcome = drill.run_unreliably(rng, "", "topic delete scratch --if-exists");
+        let outcome = drill.run_unreliably(rng, "", "topic delete scratch --if-exists --force");
         let records: Vec<Key> =
             drill.ledger.keys().filter(|key| key.is_record_of("scratch")).cloned().collect();
         for deleted in records.into_iter().chain([key.clone()]) {

@@ -59,7 +59,7 @@ pub(super) fn staging(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     backup::settle(drill)?;
     start_second(drill, "store=main prefix=$isolated", FAST_DELETION);
     drill.store.needs_operator = true;
-    let deletion = rng.pick(&["topic delete orders pairs", "config set log.retention.ms=1"]);
+    let deletion = rng.pick(&["topic delete orders pairs --force", "config set log.retention.ms=1"]);
     drill.run(&format!("$isolated {}", highwater(deletion)));
     // Keep both clusters running for several garbage collection passes.
     for _ in 0..4 {
@@ -112,7 +112,7 @@ pub(super) fn read_only(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     let flags = rng.pick(&[" --read-only", " --read-only --download"]);
     restores::require_restore(drill, rng, flags)?;
     audit::audit(drill)?;
-    drill.require(&highwater("topic delete orders pairs --if-exists"))?;
+    drill.require(&highwater("topic delete orders pairs --if-exists --force"))?;
     drill.run_setup("sleep 2");
     kill_second(drill);
     recovery::recover(drill)?;

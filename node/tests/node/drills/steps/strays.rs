@@ -29,8 +29,8 @@ pub(super) fn foreign_log(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
         drill.require(&highwater(&format!("cluster strays adopt {stray} --execute")))?;
         let consume = highwater(&format!("consume {stray} --from earliest"));
         drill.require(&format!("{consume} | grep record{number}"))?;
-        drill.require(&highwater(&format!("topic delete {stray} --if-exists")))?;
+        drill.require(&highwater(&format!("topic delete {stray} --if-exists --force")))?;
     }
     drill.require(&format!("! ls -d d{node}/*{stray}*-stray"))?;
-    drill.require(&highwater(&format!("topic delete {origin} --if-exists")))
+    drill.require(&highwater(&format!("topic delete {origin} --if-exists --force")))
 }

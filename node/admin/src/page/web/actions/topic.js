@@ -17,6 +17,7 @@ const VISIBILITY_TIMEOUT_MS = 2000;
 const VISIBILITY_RETRY_MS = 150;
 const INT16_MAX = 2 ** 15 - 1;
 const INT32_MAX = 2 ** 31 - 1;
+const FORCE_LABEL = "Delete even the records that the backup lacks";
 
 export function createTopicButton() {
   const permissions = onTopic("", "create");
@@ -113,7 +114,8 @@ function emptyTopic(topic) {
     route: "empty-topic",
     confirmName: topic,
     request: () => ({ topic }),
-    command: () => commandOn("topic trim", [topic], ["--all", "--execute"]),
+    forceLabel: FORCE_LABEL,
+    command: (force) => commandOn("topic trim", [topic], ["--all", "--execute", ...force]),
     onSuccess: () => navigate(location.hash),
   });
 }
@@ -126,7 +128,8 @@ function deleteTopic(topic) {
     route: "delete-topic",
     confirmName: topic,
     request: () => ({ topic }),
-    command: () => commandOn("topic delete", [topic]),
+    forceLabel: FORCE_LABEL,
+    command: (force) => commandOn("topic delete", [topic], force),
     onSuccess: () => navigate("#/topics"),
   });
 }

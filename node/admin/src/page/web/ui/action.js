@@ -10,7 +10,7 @@ import { denialReason } from "../lib/permissions.js";
 import { clusterName } from "../lib/session.js";
 import { callout, prose } from "./components.js";
 import { closeButton, dialogFooter, openDialog, openMessage, showToast } from "./dialog.js";
-import { field, input } from "./form.js";
+import { checkbox, controlOf, field, input } from "./form.js";
 import { icon } from "./icon.js";
 import { errorCallout } from "./states.js";
 import { dataTable } from "./table.js";
@@ -27,7 +27,8 @@ import { dataTable } from "./table.js";
  * @property {string} route relative to `api/actions/`
  * @property {import("../lib/dom.js").Child[]} [fields]
  * @property {() => object | null} request returns `null` while a field is missing, and throws if one is invalid
- * @property {() => HTMLElement} command
+ * @property {(force: string[]) => HTMLElement} command receives `["--force"]` if the user has accepted the risk
+ * @property {string} [forceLabel] of the checkbox that stands for `--force`, which appears after a refusal
  * @property {() => Permission[]} [permissions] those that depend on the fields
  * @property {string} [confirmName] the name that the user must type if the action deletes data
  * @property {() => unknown} [onSuccess]
@@ -113,6 +114,7 @@ class ActionDialog {
   previewed = null;
   /** Increases with each edit, so that the preview of an earlier edit is ignored. */
   revision = 0;
+  isForced = false;
 
   /** @param {Action} action */
   constructor(action) {
@@ -123,6 +125,12 @@ class ActionDialog {
     this.confirmField = field(["Type ", h("code", null, this.expectedName), " to confirm"], this.confirmInput);
     this.fields = h("fieldset", { oninput: () => this.refreshPreview(PREVIEW_DEBOUNCE_MS) }, action.fields);
     this.preview = h("div", { class: "preview", "aria-live": "polite" });
+    const onchange = (/** @type {Event} */ event) => {
+      this.isForced = controlOf(event).checked;
+      this.refreshPreview(0);
+    };
+    const force = action.forceLabel && checkbox(`${action.forceLabel} (--force)`, { name: "force", onchange });
+    this.forceField = h("fieldset", { hidden: true }, force);
     this.command = h("div");
     this.submit = h("button", { type: "submit", class: "primary" }, action.submitLabel);
     this.cancel = closeButton("Cancel");
@@ -130,7 +138,8 @@ class ActionDialog {
       event.preventDefault();
       if (!this.submit.disabled) this.execute();
     };
-    const content = [this.fields, this.preview, this.confirmField, this.command, dialogFooter(this.cancel, this.submit)];
+    const footer = dialogFooter(this.cancel, this.submit);
+    const content = [this.fields, this.preview, this.forceField, this.confirmField, this.command, footer];
     this.dialog = openDialog(action.title, h("form", { onsubmit }, content));
     this.dialog.addEventListener("cancel", () => this.fields.disabled && showToast("The change is still in progress"));
   }
@@ -150,7 +159,7 @@ class ActionDialog {
     this.updateControls();
     this.preview.ariaBusy = "true";
     try {
-      render(this.command, this.action.command());
+      render(this.command, this.action.command(this.isForced ? ["--force"] : []));
       await new Promise((resolve) => window.setTimeout(resolve, delayMs));
       if (revision !== this.revision) return;
       const request = await this.validatedRequest();
@@ -175,7 +184,7 @@ class ActionDialog {
     const request = this.action.request();
     const reason = request && (await denialReason(this.action.permissions?.() ?? []));
     if (reason) throw new Error(reason);
-    return request;
+    return request && this.isForced ? { ...request, force: true } : request;
   }
 
   async execute() {
@@ -199,7 +208,8 @@ class ActionDialog {
 
   /** @param {"editing" | "submitting"} phase */
   setPhase(phase) {
-    for (const control of [this.confirmInput, this.fields, this.cancel]) control.disabled = phase === "submitting";
+    const controls = [this.confirmInput, this.fields, this.forceField, this.cancel];
+    for (const control of controls) control.disabled = phase === "submitting";
     this.preview.ariaBusy = phase === "submitting" ? "true" : null;
     this.updateControls();
   }
@@ -208,6 +218,7 @@ class ActionDialog {
   showError(error) {
     const retry = h("button", { type: "button", class: "small", onclick: () => this.refreshPreview(0) }, "Check again");
     render(this.preview, errorCallout(error, retry));
+    this.forceField.hidden = !this.action.forceLabel;
   }
 }
 

@@ -1,10 +1,10 @@
-//! The web UI's warnings before a topic's deletion.
+//! The web UI's check of the backup before a topic's deletion.
 
 use super::{Serve, Tab, assert_contains};
 use serde_json::json;
 
 #[test]
-fn a_deletion_names_a_backup_that_cannot_be_checked() {
+fn a_deletion_needs_force_if_the_backup_cannot_be_checked() {
     let root = tempfile::tempdir().unwrap();
     let serve = |data: &str| {
         Serve::at(&root.path().join(data))
@@ -21,9 +21,12 @@ fn a_deletion_names_a_backup_that_cannot_be_checked() {
     one.command("backup now");
     two.stop_cleanly();
 
-    let request = json!({ "topic": "words", "confirm": "words" });
+    let tab = Tab::unauthenticated(&one).with("Authorization: Bearer secret");
+    let (status, refusal) = tab.act("delete-topic", json!({ "topic": "words", "confirm": "words" }));
+    assert_ne!(status, 200, "{refusal}");
+    assert_contains(&refusal.to_string(), &["the backup of words was not checked", "--force"]);
     let (status, outcome) =
-        Tab::unauthenticated(&one).with("Authorization: Bearer secret").act("delete-topic", request);
+        tab.act("delete-topic", json!({ "topic": "words", "confirm": "words", "force": true }));
     assert_eq!(status, 200, "{outcome}");
     assert_contains(&outcome.to_string(), &["the backup of words was not checked"]);
 }
