@@ -14,7 +14,7 @@ use highwater_core::config::{
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
-use highwater_operations::change::ChangeMode;
+use highwater_operations::change::{ChangeMode, require_force};
 use highwater_operations::client::Client;
 use highwater_operations::groups::settings::GROUP;
 use highwater_protocol::ErrorCode;
@@ -82,6 +82,9 @@ pub(in crate::cli) struct SetArgs {
     settings: Vec<String>,
     #[command(flatten)]
     whose: WhoseArgs,
+    /// Continue even if a setting's name is unknown, or if the change removes records from the backup
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -100,6 +103,9 @@ pub(in crate::cli) struct UnsetArgs {
     settings: Vec<String>,
     #[command(flatten)]
     whose: WhoseArgs,
+    /// Continue even if a setting's name is unknown, or if the change removes records from the backup
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -175,13 +181,13 @@ pub(super) fn run_set(args: &SetArgs, output: Output) -> Result<(), CliError> {
         }
     };
     let changes: Vec<_> = settings.iter().map(|(name, value)| alter::set(name, value.as_str())).collect();
-    change(&args.connect, &Resource::from(&args.whose), changes, args.dry_run.mode(), output)
+    change(&args.connect, &Resource::from(&args.whose), changes, args.dry_run.mode(), args.force, output)
 }
 
 /// Runs `highwater config unset`.
 pub(super) fn run_unset(args: &UnsetArgs, output: Output) -> Result<(), CliError> {
     let changes = args.settings.iter().map(|name| alter::unset(name)).collect();
-    change(&args.connect, &Resource::from(&args.whose), changes, args.dry_run.mode(), output)
+    change(&args.connect, &Resource::from(&args.whose), changes, args.dry_run.mode(), args.force, output)
 }
 
 #[derive(Serialize)]
@@ -199,6 +205,7 @@ fn change(
     target: &Resource,
     changes: Vec<IncrementalAlterConfigsRequestAlterableConfig>,
     mode: ChangeMode,
+    force: bool,
     output: Output,
 ) -> Result<(), CliError> {
     let dry_run = mode.is_dry_run();
@@ -206,22 +213,31 @@ fn change(
         let (kind, name) = target.resource();
         let what = format!("the settings of {target} were not changed");
         let resources = vec![alter::resource(kind, name, changes.clone())];
-        let backup_warning = match target {
-            Resource::AllBrokers => disabling::warning(&client, None, &changes).await,
-            Resource::Broker(id) => disabling::warning(&client, Some(BrokerId(*id)), &changes).await,
-            Resource::Topic(topic) => disabling::tiering_warning(&client, topic, &changes).await,
-            Resource::Group(_) => None,
-        };
-        let results = alter::alter(&client, &what, resources, dry_run).await?;
+        let mut risks = unknown_name_warnings(kind, &changes);
+        let mut notes = Vec::new();
+        match target {
+            Resource::AllBrokers => risks.extend(disabling::warning(&client, None, &changes).await),
+            Resource::Broker(id) => {
+                risks.extend(disabling::warning(&client, Some(BrokerId(*id)), &changes).await)
+            }
+            // The cluster refuses this change unless `remote.log.delete.on.disable` accepts the loss.
+            Resource::Topic(topic) => {
+                notes.extend(disabling::tiering_warning(&client, topic, &changes).await)
+            }
+            Resource::Group(_) => {}
+        }
+        // The cluster validates a refused change too, because --force does not override the cluster's objections.
+        let consent = require_force(force, &risks);
+        let results = alter::alter(&client, &what, resources, dry_run || consent.is_err()).await?;
         if let Some(refused) = results.into_iter().find(|response| response.error_code.is_error()) {
             target.check_known(refused.error_code)?;
             let error = CliError::refused(what, refused.error_code, refused.error_message);
             return Err(error.with_suffix(advice(target, &changes, refused.error_code)));
         }
+        consent?;
         let names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
-        let mut notes = collect_warnings(&client, target, &names).await;
-        notes.extend(backup_warning);
-        notes.extend(unknown_name_warnings(kind, &changes));
+        notes.extend(collect_warnings(&client, target, &names).await);
+        notes.extend(risks);
         let (set, unset): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| change.value.is_some());
         Ok(Changed {
             of: target.to_string(),
@@ -449,13 +465,12 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
     });
     let settings = Settings { settings: settings.collect(), unheard };
     output.print(&settings, |settings| human(&target, brokers, &settings.settings))?;
-    if !output.is_json() {
-        settings
-            .unheard
-            .iter()
-            .for_each(|id| note(format!("broker {id} does not answer, so its settings are not here")));
-    }
-    Ok(())
+    let silent = settings.unheard.iter().map(|id| {
+        CliError::new(format!(
+            "broker {id} does not answer, so its settings are missing; --broker ID selects another"
+        ))
+    });
+    CliError::combine(silent.collect())
 }
 
 /// Returns the display name of a KIP-226 config source.

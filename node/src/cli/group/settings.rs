@@ -5,8 +5,8 @@ use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::{ChangeArgs, Changes, alter_one, set};
 use highwater_command_support::connect::ConnectArgs;
-use highwater_command_support::output::note;
 use highwater_operations::CliError;
+use highwater_operations::change::require_force;
 use highwater_operations::client::Client;
 use highwater_operations::groups::settings::GROUP;
 use serde::Serialize;
@@ -42,10 +42,10 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     if changes.is_empty() {
         return Err(CliError::usage("nothing to alter: give --config or --unset"));
     }
+    require_force(changes.force, &unknown_name_warnings(GROUP, &changes.requested()))?;
     connect.run(|cluster| async move {
         alter_one(&cluster, (GROUP, group), changes.requested(), changes.dry_run.is_set()).await
     })?;
-    unknown_name_warnings(GROUP, &changes.requested()).iter().for_each(note);
     let altered = Altered { group, changes: changes.summary() };
     output.print(&altered, |altered| altered.changes.line("group", altered.group, None))
 }

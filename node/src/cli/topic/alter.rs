@@ -8,7 +8,7 @@ use highwater_command_support::alter::{ChangeArgs, Changes, TOPIC, alter_one};
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::note;
 use highwater_operations::CliError;
-use highwater_operations::change::{ChangeMode, after_applying};
+use highwater_operations::change::{ChangeMode, after_applying, require_force};
 use highwater_operations::client::Client;
 use highwater_operations::topics::partitions::add_partitions;
 use serde::Serialize;
@@ -47,6 +47,7 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     if args.partitions.is_none() && args.changes.is_empty() {
         return Err(CliError::usage("nothing to alter: give --partitions, --config or --unset"));
     }
+    require_force(args.changes.force, &unknown_name_warnings(TOPIC, &args.changes.requested()))?;
     let warning = args.connect.run(|cluster| async move {
         let mode = args.changes.dry_run.mode();
         let warning = tiering_warning(&cluster, &args.topic, &args.changes.requested()).await;
@@ -56,7 +57,6 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
         alter(&cluster, args, mode).await.map(|()| warning)
     })?;
     warning.iter().for_each(note);
-    unknown_name_warnings(TOPIC, &args.changes.requested()).iter().for_each(note);
     let altered =
         Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.summary() };
     output.print(&altered, human)

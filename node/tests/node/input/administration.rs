@@ -30,13 +30,17 @@ fn dynamic_settings_are_set_read_and_unset() {
 }
 
 #[test]
-fn unsetting_a_misspelled_setting_warns() {
+fn unsetting_a_misspelled_setting_needs_force() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
     for command in ["config unset --topic t", "config unset --topic t --dry-run", "topic alter t -u"] {
-        broker.run(&format!("{command} retention.mss")).assert_exit(0, &["did you mean retention.ms?"]);
+        broker
+            .run(&format!("{command} retention.mss"))
+            .assert_exit(1, &["did you mean retention.ms?", "--force"]);
+        broker.run(&format!("{command} retention.mss --force")).ok();
         assert_eq!(broker.run(&format!("{command} retention.ms")).err, "");
     }
+    broker.run("group alter g -u share.delivery.count.limt").assert_exit(1, &["did you mean", "--force"]);
 }
 
 #[test]

@@ -199,7 +199,7 @@ fn a_read_only_restore_does_not_affect_the_running_owner() {
     let registered = fixture.run_ok(&bootstrap, "schema register fares-value fare.avsc --json");
     let id = serde_json::from_str::<serde_json::Value>(&registered).unwrap()["id"].as_i64().unwrap();
     assert!((110_000_001..140_000_001).contains(&id), "{registered}");
-    fixture.run_ok(&address(&owner), "produce orders --file ten.txt");
+    fixture.run_ok(&address(&owner), "produce orders --file ten.txt --value-format raw");
     fixture.run_ok(&address(&owner), "backup now");
     fixture.assert_fails(
         &bootstrap,
@@ -356,7 +356,7 @@ fn backup_status_and_backup_now_fail_if_a_restore_would_be_incomplete() {
     assert!(report.contains("has given up") && report.contains("rides-0: offsets 0 to"), "{report}");
     fixture.run_ok(&bootstrap, "backup status --max-records 0");
 
-    fixture.run_ok(&bootstrap, "config set highwater.tiering.backup=false");
+    fixture.run_ok(&bootstrap, "config set highwater.tiering.backup=false --force");
     fixture.fill(&bootstrap, "orders");
     for args in ["backup now", "backup status --max-records 0"] {
         fixture.assert_fails(&bootstrap, args, "these topics are not uploaded: orders");
@@ -428,7 +428,7 @@ fn backup_status_fails_before_a_topic_leaves_the_newest_backup() {
     let bootstrap = address(&broker);
     fixture.fill(&bootstrap, "orders");
     fixture.run_ok(&bootstrap, "backup now");
-    fixture.run_ok(&bootstrap, "config set highwater.tiering.backup=false");
+    fixture.run_ok(&bootstrap, "config set highwater.tiering.backup=false --force");
     fixture.until(&bootstrap, "backup status", "these topics are not uploaded: orders");
     let (_, report, _) = fixture.run(&bootstrap, "backup status --json");
     assert!(report.contains("\"unsaved_records\":0"), "the newest backup has changed: {report}");

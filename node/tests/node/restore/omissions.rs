@@ -48,7 +48,7 @@ impl Fixture {
     }
 }
 
-pub(super) const PRODUCE: &str = "produce orders --file ten.txt";
+pub(super) const PRODUCE: &str = "produce orders --file ten.txt --value-format raw";
 pub(super) const SAVE_TEN_ORDERS: &[&str] = &["topic create orders --partitions 1", PRODUCE, "backup now"];
 
 #[track_caller]
@@ -176,7 +176,7 @@ fn a_restore_warns_that_backups_were_turned_off() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");
     fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
-    fixture.run_ok(&address(&old), "config set highwater.tiering.backup=false");
+    fixture.run_ok(&address(&old), "config set highwater.tiering.backup=false --force");
     // The command fails because of the unsaved topic, but it writes a backup.
     fixture.run(&address(&old), "backup now");
     assert_line(&fixture.run_ok("", "restore URL --dry-run"), &["Warning: backups were turned off"]);
@@ -279,7 +279,7 @@ fn the_advice_after_a_takeover_with_skipped_damage_leads_to_a_backup() {
         &bootstrap,
         &[
             "restore URL --branch 1 --topic orders --as copy --skip-damaged",
-            "topic delete orders",
+            "topic delete orders --force",
             "backup now --skip-lost",
             "backup status",
         ],

@@ -144,11 +144,13 @@ async fn a_copy_and_a_deletion_name_the_records_behind_an_open_transaction() {
     let recent = format!("restore URL --topic orders --as recent {}", at_now());
     assert_output(fixture.run(&address(&broker), &recent), 1, &["the copy is incomplete"]);
     let loss = "no restore will bring back orders-0 (offsets 10 to 20)";
-    assert_output(run("topic delete orders --dry-run"), 0, &[loss, "backup now", "txn abort"]);
-    let preview: Value = serde_json::from_str(&run("topic delete orders --dry-run --json").1).unwrap();
+    assert_output(run("topic delete orders --dry-run"), 1, &[loss, "backup now", "txn abort", "--force"]);
+    let preview: Value =
+        serde_json::from_str(&run("topic delete orders --dry-run --force --json").1).unwrap();
     let range = json!({ "topic": "orders", "partition": 0, "first_offset": 10, "last_offset": 20 });
     assert_eq!(preview["not_backed_up"], json!([range]));
-    assert_output(run("topic delete orders absent --if-exists"), 0, &[loss, "send them again"]);
+    assert_output(run("topic delete orders absent --if-exists"), 1, &[loss, "nothing was changed"]);
+    assert_output(run("topic delete orders absent --if-exists --force"), 0, &[loss, "orders deleted"]);
     fixture.run_ok(&address(&broker), "restore URL --topic orders");
     assert_eq!(run("consume orders").1, numbers(0..10));
 }
@@ -162,7 +164,18 @@ fn a_deletion_names_the_records_of_a_topic_that_was_never_uploaded() {
     }
     let run = |args| fixture.run(&address(&broker), args);
     assert_output(run("backup status"), 1, &["never"]);
-    assert_output(run("topic delete orders --dry-run"), 0, &["orders-0 (offsets 0 to 9)"]);
+    assert_output(run("topic delete orders --dry-run"), 1, &["orders-0 (offsets 0 to 9)"]);
+}
+
+#[test]
+fn a_cluster_without_backups_deletes_an_untiered_topic_without_force() {
+    let fixture = Fixture::new();
+    let broker = fixture.broker("data").set("highwater.tiering.backup=false").start();
+    fixture.run_all(&address(&broker), &["topic create orders --partitions 1", PRODUCE]);
+    for args in ["topic trim orders --before-offset 5 --execute", "topic delete orders"] {
+        let (code, _, stderr) = fixture.run(&address(&broker), args);
+        assert_eq!((code, stderr.as_str()), (0, ""), "{args}");
+    }
 }
 
 #[test]
@@ -181,7 +194,7 @@ fn status_names_a_new_owner_and_reclaim_names_the_records_that_it_abandons() {
         assert!(!output.contains("backup now"), "{output}");
     }
 
-    assert_output(run("topic delete orders --dry-run"), 0, &["offsets 0 to 9", "another cluster"]);
+    assert_output(run("topic delete orders --dry-run"), 1, &["offsets 0 to 9", "another cluster"]);
     assert_output(run("backup reclaim --execute"), 1, &["still renews the lease", "of orders"]);
     let result = assert_output(run("backup reclaim --execute --force"), 0, &["of orders", "old branch"]);
     let rescue = result.split('`').find_map(|part| part.strip_prefix("highwater restore ")).unwrap();
@@ -239,8 +252,11 @@ fn turning_backups_off_names_the_topics_that_leave_the_backup() {
         "config set highwater.tiering.backup=false --dry-run",
         "config set highwater.tiering.backup=false",
     ] {
-        assert_output(run(args), 0, &["drops all records of untiered topics: orders\n"]);
+        assert_output(run(args), 1, &["drops all records of untiered topics: orders\n", "--force"]);
     }
+    assert_output(run("config get highwater.tiering.backup"), 0, &["true"]);
+    assert_output(run("config set highwater.tiering.backup=false --force"), 0, &["drops all records"]);
+    assert_output(run("config get highwater.tiering.backup"), 0, &["false"]);
 }
 
 #[test]
@@ -261,8 +277,9 @@ fn copies_and_deletions_name_the_records_behind_paused_uploads() {
     assert_output(run(copy), 1, &[range, "incomplete"]);
     assert_output(run(copy), 1, &["lacks records"]);
     for args in ["topic delete orders --dry-run", "topic delete orders"] {
-        assert_output(run(args), 0, &[range, "remote.log.copy.disable"]);
+        assert_output(run(args), 1, &[range, "remote.log.copy.disable", "--force"]);
     }
+    assert_output(run("topic delete orders --force"), 0, &[range]);
     assert_output(run("restore URL --topic orders"), 0, &["ends before offset 10 of orders-0"]);
 }
 
@@ -275,12 +292,13 @@ fn a_deletion_names_the_records_that_an_unavailable_store_lacks() {
     std::fs::rename(&store, store.with_extension("moved")).unwrap();
     std::fs::write(&store, "").unwrap();
     for args in ["topic delete orders --dry-run", "topic delete orders"] {
-        assert_output(fixture.run(&address(&broker), args), 0, &["orders-0 (offsets 10 to 19)"]);
+        assert_output(fixture.run(&address(&broker), args), 1, &["orders-0 (offsets 10 to 19)", "--force"]);
     }
+    assert_eq!(fixture.run_ok(&address(&broker), "consume orders"), numbers(0..10).repeat(2));
 }
 
 #[test]
-fn an_unavailable_store_blocks_neither_a_trim_nor_shorter_retention() {
+fn an_unavailable_store_blocks_only_the_trim_of_unsaved_records() {
     let fixture = Fixture::new();
     let broker = start_with_orders(&fixture);
     let run = |args| fixture.run(&address(&broker), args);
@@ -291,8 +309,11 @@ fn an_unavailable_store_blocks_neither_a_trim_nor_shorter_retention() {
     assert_output(run("topic alter orders -c retention.ms=3600000"), 0, &[]);
     assert_eq!(run("topic trim orders --before-offset 10 --execute").2, "");
     for args in ["topic trim orders --before-offset 15", "topic trim orders --before-offset 15 --execute"] {
-        assert_output(run(args), 0, &["orders-0 (offsets 10 to 14)"]);
+        assert_output(run(args), 1, &["orders-0 (offsets 10 to 14)", "--force"]);
     }
+    assert_eq!(run("consume orders").1, numbers(0..10));
+    assert_output(run("topic trim orders --before-offset 15 --execute --force"), 0, &["offsets 10 to 14"]);
+    assert_eq!(run("consume orders").1, numbers(5..10));
 }
 
 #[test]
