@@ -34,10 +34,11 @@ impl Registered {
     }
 }
 
-/// Registers a draft whose `imports` are registered.
+/// Registers a draft whose `imports` are registered. Without `force`, refuses a change that can corrupt data.
 pub async fn register(
     mut draft: Draft,
     normalize: bool,
+    force: bool,
     imports: &[Registered],
     registry: &Registry,
 ) -> Result<Registered, CliError> {
@@ -48,11 +49,14 @@ pub async fn register(
     let Draft { name, subject, definition, schema } = &draft;
     let failed = |error: RegistryError| error.of_command(format!("{name} was not registered"));
     let before = registry.versions(subject, Deleted::Hidden).await.map_err(failed)?;
-    // The verdict only improves messages. An earlier version that we cannot parse must not block the registration.
+    // An earlier version that we cannot parse must not block the registration.
     let verdict = match Verdict::of_subject(registry, &draft).await {
         Err(error) if error.affects_all_requests() => return Err(failed(error)),
         verdict => verdict.ok(),
     };
+    if let Some(verdict) = &verdict {
+        verdict.check_warnings(force).map_err(|error| error.context(format!("{name} was not registered")))?;
+    }
     let id = match registry.register(subject, definition, normalize).await {
         Ok(id) => id,
         Err(RegistryError::Refused { status: 409, .. })

@@ -3,6 +3,7 @@
 use crate::draft::{Draft, Drafts};
 use crate::review::{Earlier, Review, ReviewFinding};
 use crate::{Registry, RegistryError};
+use highwater_cluster_client::CliError;
 use highwater_schema::{CompatibilityLevel, Schema};
 use serde::Serialize;
 
@@ -135,9 +136,19 @@ impl Verdict {
         format!("{imports}{}\n{}", self.headline(file, subject), self.details())
     }
 
-    /// Counts the warnings, including those about imports.
-    pub fn warning_count(&self) -> usize {
-        self.review.warnings.len() + self.imports.iter().map(|it| it.verdict.warning_count()).sum::<usize>()
+    /// Fails if the schema or an import has changes that the level allows but that can corrupt data, unless the user has
+    /// accepted them with `force`. The registry's REST API accepts such changes, as Confluent's does.
+    pub fn check_warnings(&self, force: bool) -> Result<(), CliError> {
+        let verdicts = self.imports.iter().map(|it| &it.verdict).chain([self]);
+        let warnings = verdicts.flat_map(|it| &it.review.warnings);
+        let lines = String::from_iter(warnings.map(|it| format!("  {}\n", it.text)));
+        // An incompatible schema is refused for its errors, which no flag accepts.
+        if force || lines.is_empty() || !self.is_compatible {
+            return Ok(());
+        }
+        Err(CliError::new(format!(
+            "the change passes the compatibility rules, but can corrupt data\n{lines}  to accept it anyway, add --force"
+        )))
     }
 
     /// A line for each problem and each warning.

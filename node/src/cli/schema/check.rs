@@ -5,7 +5,7 @@ use super::draft::drafts;
 use super::file::{FileArgs, Pair, SchemaFile};
 use clap::Args;
 use highwater_command_support::Output;
-use highwater_command_support::output::{count, note};
+use highwater_command_support::output::note;
 use highwater_operations::CliError;
 use highwater_registry_client::level::parse_level;
 use highwater_registry_client::review::Earlier;
@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater schema check orders-value order.avsc
-  highwater schema check <(git show main:order.avsc) order.avsc --level FULL --strict
+  highwater schema check <(git show main:order.avsc) order.avsc --level FULL
       compares two files, and needs no broker
 
-The command exits with 1 if the schema is incompatible, and suggests a fix for each affected field. It also warns \
-about changes that are formally compatible but can corrupt data. It does not register anything.
+The command exits with 1 if the schema is incompatible, and suggests a fix for each affected field. It also exits \
+with 1 for changes that are formally compatible but can corrupt data. It does not register anything.
 
 When you compare two files, write each --reference as NAME=FILE.
 
@@ -36,8 +36,11 @@ pub(in crate::cli) struct CheckArgs {
     /// The compatibility level to check [default: the subject's level, or BACKWARD]
     #[arg(long, value_parser = parse_level)]
     level: Option<CompatibilityLevel>,
-    /// Treat warnings as failures, and exit with 1
+    /// Accept a compatible schema even if its changes can corrupt data
     #[arg(long)]
+    force: bool,
+    /// Has no effect. Scripts for release 0.2.0 pass it to get what is now the default
+    #[arg(long, hide = true, conflicts_with = "force")]
     strict: bool,
     #[command(flatten)]
     schema: FileArgs,
@@ -45,7 +48,7 @@ pub(in crate::cli) struct CheckArgs {
     target: TargetArgs,
 }
 
-/// Prints the verdict. Exits with 1 if the schema is incompatible.
+/// Prints the verdict. Exits with 1 if the schema is incompatible or can corrupt data.
 pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     let file = args.schema.read(&args.file)?;
     // Protobuf's serializers name a subject after the file that it holds.
@@ -69,14 +72,10 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     }
     let subject = if is_old_a_file { None } else { Some(args.old.as_str()) };
     output.print(&verdict, |verdict| verdict.text(&file.name, subject))?;
-    match verdict.warning_count() {
-        _ if !verdict.is_compatible => Err(CliError::new("the schema is not compatible").mark_reported()),
-        warnings @ 1.. if args.strict => Err(CliError::new(format!(
-            "{}, and --strict allows none",
-            count(warnings as u64, "warning", "warnings")
-        ))),
-        _ => Ok(()),
+    if !verdict.is_compatible {
+        return Err(CliError::new("the schema is not compatible").mark_reported());
     }
+    verdict.check_warnings(args.force)
 }
 
 /// The verdict on two files, and on the imports in which they differ.

@@ -41,6 +41,9 @@ pub(in crate::cli) struct RegisterArgs {
     /// Store the schema in a normal form, so that differences in order or formatting do not create a new version
     #[arg(long)]
     normalize: bool,
+    /// Register a compatible schema even if its changes can corrupt data
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     schema: FileArgs,
     #[command(flatten)]
@@ -57,7 +60,7 @@ fn print(registered: &Registered, registry: &Registry, output: Output) -> Result
     Ok(())
 }
 
-/// Registers the file, and warns of changes that corrupt data.
+/// Registers the file and its imports.
 pub(super) fn run(args: &RegisterArgs, output: Output) -> Result<(), CliError> {
     let file = &args.file.as_ref().map(|path| args.schema.read(path)).transpose()?;
     args.target.run(|registry| async move {
@@ -77,14 +80,14 @@ pub(super) fn run(args: &RegisterArgs, output: Output) -> Result<(), CliError> {
         };
         let mut imports = Vec::new();
         for draft in drafts.imports {
-            let import = register(draft, args.normalize, &imports, &registry).await;
+            let import = register(draft, args.normalize, args.force, &imports, &registry).await;
             let import = import.map_err(|error| incomplete(error, &imports))?;
             if !output.is_json() {
                 print(&import, &registry, output)?;
             }
             imports.push(import);
         }
-        let main = register(drafts.main, args.normalize, &imports, &registry).await;
+        let main = register(drafts.main, args.normalize, args.force, &imports, &registry).await;
         let main = main.map_err(|error| incomplete(error, &imports))?;
         print(&Registered { imports, ..main }, &registry, output)
     })
@@ -139,20 +142,24 @@ async fn preview<'a>(
         preview.imports.push(RegistrationPreview::of(args, draft, registry).await?);
     }
     if preview.is_new {
-        preview.warnings = check_compatibility(drafts, registry).await?;
+        preview.warnings = check_compatibility(drafts, args.force, registry).await?;
     }
     Ok(preview)
 }
 
 /// Returns the warnings about the main file.
-async fn check_compatibility(drafts: &Drafts, registry: &Registry) -> Result<Vec<ReviewFinding>, CliError> {
+async fn check_compatibility(
+    drafts: &Drafts,
+    force: bool,
+    registry: &Registry,
+) -> Result<Vec<ReviewFinding>, CliError> {
     let Draft { name, subject, .. } = &drafts.main;
     match Verdict::of_all(registry, drafts, None).await {
         Ok(verdict) if !verdict.is_compatible => Err(CliError::new(format!(
             "nothing was registered\n{}",
             verdict.text(name, Some(subject)).trim_end()
         ))),
-        Ok(verdict) => Ok(verdict.review.warnings),
+        Ok(verdict) => verdict.check_warnings(force).map(|()| verdict.review.warnings),
         // If we cannot parse an earlier version, the registry decides.
         Err(RegistryError::Invalid(_)) => Ok(Vec::new()),
         Err(error) => Err(error.of_command(format!("{name} was not registered"))),

@@ -74,14 +74,30 @@ fn check_compares_two_files_in_any_text_encoding() {
     run(&format!("schema check {} {old_mac}", file("a.proto", proto.as_bytes()))).ok();
 
     let rescaled = file("spoiling.avsc", order(&[&price(4)]).as_bytes());
-    let verdict = run(&format!("schema check {old} {rescaled} --json")).json();
+    let verdict = run(&format!("schema check {old} {rescaled} --force --json")).json();
     assert_eq!((&verdict["is_compatible"], &verdict["warnings"][0]["path"]), (&json!(true), &json!("price")));
-    run(&format!("schema check {old} {rescaled} --strict")).assert_exit(1, &["1 warning"]);
+    for flag in ["", " --strict"] {
+        run(&format!("schema check {old} {rescaled}{flag}")).assert_exit(1, &["scale of", "--force"]);
+    }
     let mismatch = order(&[&price(2), r#"{"name": "tip", "type": "int", "default": null}"#]);
     let checked = run(&format!("schema check {old} {}", file("misfit.avsc", mismatch.as_bytes())));
     assert!(checked.code == Some(1) && checked.out.contains("not of type int"), "{}", checked.out);
     let broken = file("broken.avsc", order(&[ITEM, "{"]).as_bytes());
     run(&format!("schema check {old} {broken}")).assert_exit(1, &["broken.avsc", "line 4"]);
+}
+
+#[test]
+fn a_compatible_change_that_corrupts_data_needs_force() {
+    let broker = broker();
+    register(&broker, "amounts", r#""long""#);
+    let rounding = broker.file("new.avsc", br#""float""#);
+    for command in ["check", "register --dry-run", "register"] {
+        let refusal = broker.run(&format!("schema {command} amounts {rounding}"));
+        refusal.assert_exit(1, &["rounds old values", "--force"]);
+    }
+    assert_eq!(broker.run("schema show amounts --json").json()["version"], 1);
+    assert_eq!(register(&broker, "amounts --force", r#""float""#)["version"], 2);
+    assert_eq!(register(&broker, "amounts", r#""float""#)["is_new"], false);
 }
 
 #[test]

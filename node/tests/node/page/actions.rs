@@ -179,6 +179,15 @@ fn evolve_schema(session: &mut Session) {
     session.submit("schema register");
     let displayed = session.run("schema show orders-value --json", "").json();
     assert_eq!((&displayed["version"], &displayed["level"]), (&json!(2), &json!("FORWARD")));
+
+    session.press("New version");
+    session.fill("schema", &json!({ "type": "int", "logicalType": "date" }).to_string());
+    session.assert_blocked("can corrupt data");
+    let request = json!({ "subject": "orders-value", "type": "AVRO", "schema": r#"{"type":"int","logicalType":"date"}"# });
+    session.assert_rejected("register-schema", &request, "--force");
+    session.browser.click("form [name='force']");
+    session.submit("schema register orders-value FILE --type avro --force");
+    assert_eq!(session.run("schema show orders-value --json", "").json()["version"], 3);
 }
 
 fn empty_and_delete_topic(session: &mut Session) {
@@ -195,7 +204,7 @@ fn empty_and_delete_topic(session: &mut Session) {
     session.confirm("has none now", "orders");
     session.run("topic delete orders", "").ok();
     session.run("topic create orders", "").ok();
-    session.run("produce orders", "new").ok();
+    session.run("produce orders --value-format raw", "new").ok();
     session.press("Delete topic");
     session.assert_blocked("created again");
     session.press("Check again");

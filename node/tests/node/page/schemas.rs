@@ -24,7 +24,7 @@ fn broker_with_orders() -> Broker {
     let old = "{\"item\":\"Margherita\",\"price\":9.50}\n{\"item\":\"Ramen\",\"price\":12.00}";
     broker.run_with("produce orders --key table-1 --schema orders-value", old.as_bytes()).ok();
     let tip = json!({ "name": "tip", "type": "int", "default": 0, "doc": "In cents" });
-    broker.run_with("schema register orders-value -", order(4, &[tip]).as_bytes()).ok();
+    broker.run_with("schema register orders-value - --force", order(4, &[tip]).as_bytes()).ok();
     broker.run_with("produce orders --key table-2", b"\0\0\0\0\x63\xff").ok();
     let new = json!({ "item": MARKUP, "price": 7.5, "tip": 424242 }).to_string();
     broker.run_with("produce orders --key table-3 --schema orders-value", new.as_bytes()).ok();

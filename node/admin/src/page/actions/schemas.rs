@@ -40,13 +40,16 @@ impl Action for Register {
         let definition = Definition { schema_type: Some(kind), schema, references, ..Definition::default() };
         let draft = Draft::new(NAME, &subject, definition, &[], &registry).await?;
         if options.execute {
-            return Ok(Outcome::new(register(draft, false, &[], &registry).await?.sentence("")));
+            return Ok(Outcome::new(
+                register(draft, false, options.force, &[], &registry).await?.sentence(""),
+            ));
         }
         let verdict = Verdict::of_subject(&registry, &draft).await;
         let mut verdict = verdict.map_err(|error| error.of_command(format!("subject {subject}")))?;
         if !verdict.is_compatible {
             return Err(CliError::new(verdict.text(NAME, Some(&subject))));
         }
+        verdict.check_warnings(options.force)?;
         let warnings = verdict.review.warnings.drain(..).map(|remark| remark.text).collect();
         Ok(Outcome { warnings, ..Outcome::new(verdict.text(NAME, Some(&subject))) })
     }

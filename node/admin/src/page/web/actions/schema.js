@@ -60,7 +60,8 @@ function registerSchema(initial) {
     ],
     request: () => (isComplete() ? request() : null),
     permissions: () => registerPermissions(subject()),
-    command: () => commandOn("schema register", [subject() || "SUBJECT", "FILE"], flags()),
+    forceLabel: "Register even a compatible change that can corrupt data",
+    command: (force) => commandOn("schema register", [subject() || "SUBJECT", "FILE"], [...flags(), ...force]),
     onSuccess: () => navigate(subjectUrl(subject())),
   });
 }
