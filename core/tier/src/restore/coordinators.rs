@@ -64,6 +64,30 @@ impl CoordinatorReplay {
         }
     }
 
+    /// Calls `visit` with each group's offset in each partition of `topic`. For a share group, that is its start offset.
+    pub(super) fn visit_offsets(&self, topic: &Topic, mut visit: impl FnMut(&str, PartitionIndex, Offset)) {
+        match self {
+            Self::Groups(groups) => {
+                for (group_id, topics) in &groups.offsets {
+                    for (partition, commit) in topics.get(&*topic.name).into_iter().flatten() {
+                        // An offset committed for a deleted topic does not apply to a later topic with the same name.
+                        if commit.topic_id.is_zero() || commit.topic_id.0 == topic.id.0 {
+                            visit(group_id, *partition, Offset(commit.offset));
+                        }
+                    }
+                }
+            }
+            Self::ShareStates(states) => {
+                for (key, state) in states.iter().filter(|(key, _)| key.partition.topic_id == topic.id) {
+                    if let Some((_, start)) = state.revision_and_start {
+                        visit(&key.group_id, key.partition.partition, start);
+                    }
+                }
+            }
+            Self::NoCoordinator | Self::Transactions(_) => {}
+        }
+    }
+
     /// Returns the records that a restore must append to this coordinator's partition. They lower committed
     /// offsets and share group states that lie beyond the end of a partition in the backup `image`, and remove
     /// the offsets of other topics and the members of all groups.

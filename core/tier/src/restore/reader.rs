@@ -158,6 +158,28 @@ impl<'a> PartitionObjectReader<'a> {
         Ok(Some(batches))
     }
 
+    /// Passes the batches of each intact chunk under `pointer` to `replay`, in order. An error of `replay` counts as
+    /// damage to that chunk.
+    pub(super) async fn replay_log(
+        &mut self,
+        pointer: &ManifestPointer,
+        mut replay: impl FnMut(&Bytes) -> Result<(), String>,
+    ) -> Result<(), StoreError> {
+        if let Some(id) = pointer.manifest
+            && let Some(manifest) = self.manifest(id, pointer).await?
+        {
+            for entry in self.flatten(&manifest.entries, pointer.start).await? {
+                if entry.is_chunk()
+                    && let Some(batches) = self.verified_batches(&entry).await?
+                    && let Err(reason) = replay(&batches)
+                {
+                    self.record_damage(entry.name(self.partition), entry.start..entry.end, reason);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the footer of the chunk that contains `offset`, descending from `entries` through manifest pages.
     /// Returns `None` if an object is damaged or missing, or if the chunk has expired.
     pub(super) async fn footer_at(

@@ -43,22 +43,11 @@ pub(super) async fn read_schemas(
     let mut schemas = BackupSchemas::default();
     let mut reader =
         PartitionObjectReader::new(store, &state.objects, progress, SCHEMAS_TOPIC, SCHEMAS_PARTITION);
-    if let Some(pointer) = state.image.pointer(SCHEMAS_PARTITION)
-        && let Some(id) = pointer.manifest
-        && let Some(manifest) = reader.manifest(id, pointer).await?
-    {
-        for entry in reader.flatten(&manifest.entries, pointer.start).await? {
-            if entry.is_chunk()
-                && let Some(batches) = reader.verified_batches(&entry).await?
-                && !schemas.replay(&batches)
-            {
-                reader.record_damage(
-                    entry.name(SCHEMAS_PARTITION),
-                    entry.start..entry.end,
-                    "its schemas cannot be decoded".to_owned(),
-                );
-            }
-        }
+    if let Some(pointer) = state.image.pointer(SCHEMAS_PARTITION) {
+        let undecodable = || "its schemas cannot be decoded".to_owned();
+        reader
+            .replay_log(pointer, |batches| schemas.replay(batches).then_some(()).ok_or_else(undecodable))
+            .await?;
     }
     Ok((schemas, reader.damage))
 }

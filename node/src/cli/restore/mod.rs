@@ -4,6 +4,7 @@
 //! the result, and waits until the restored partitions serve clients.
 
 mod errors;
+mod groups;
 mod host;
 mod leaders;
 mod omissions;
@@ -80,6 +81,9 @@ pub(super) struct RestoreArgs {
     /// Restore the topic given in --topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
+    /// Restore the topic given in --topic without its groups' offsets. A topic that --as renames never gets them
+    #[arg(long, requires = "topic")]
+    skip_offsets: bool,
     /// If you restore a deleted topic whose deny ACLs have been removed, bring back those ACLs along with the topic
     #[arg(long, requires = "topic")]
     restore_removed_denials: bool,
@@ -136,6 +140,12 @@ impl RestoreArgs {
     fn removed_denials(&self) -> Option<RemovedDenials> {
         let restore = self.restore_removed_denials.then_some(RemovedDenials::Restore);
         restore.or(self.skip_removed_denials.then_some(RemovedDenials::Omit))
+    }
+
+    /// Returns the topic whose groups get their offsets back. No group has read a topic with a new name.
+    fn topic_with_offsets(&self) -> Option<&str> {
+        let keeps_name = self.new_name.is_none() || self.new_name == self.topic;
+        if keeps_name && !self.skip_offsets { self.topic.as_deref() } else { None }
     }
 
     fn params(&self) -> RestoreParams {
@@ -213,8 +223,16 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
         });
     }
     args.connect.run(|client| async move {
-        let outcome = command.run(&ConnectedCluster { args, client: &client }).await;
-        finish(args, source, &client, output, outcome.map_err(|error| error.0)?).await
+        let target = &ConnectedCluster { args, client: &client };
+        let outcome = command.run(target).await.map_err(|error| error.0)?;
+        let is_repeated = matches!(outcome, RestoreOutcome::RestoredBefore { .. });
+        finish(args, source, &client, output, outcome).await?;
+        let Some(topic) = args.topic_with_offsets() else { return Ok(()) };
+        groups::restore_offsets(command, target, topic, is_repeated).await.map_err(|error| {
+            error.context(format!("topic {topic} is restored, but groups may skip its records")).with_suffix(
+                "\n  remove the cause and repeat this command, or add --skip-offsets to do without the groups' offsets",
+            )
+        })
     })
 }
 
@@ -262,12 +280,12 @@ async fn finish(
             });
             notes.extend(omissions::notes_on_versions(client, &plan).await);
             notes.extend(omissions::notes_on_levels(client, &plan).await);
-            if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
+            if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref())
+                && (args.topic_with_offsets().is_none() || args.allow_running_consumers)
+            {
                 notes.push(format!(
-                    "The offsets of groups do not come back with a topic. Before you start a group's consumers, run \
-                     `highwater group reset-offsets GROUP --topic {name} --to-earliest --execute`, or use --to-datetime. \
-                     Otherwise, consumers with auto.offset.reset=latest skip all records written before they start. \
-                     Consumers that are still running may skip records too."
+                    "A group without offsets in {name} skips its records if it has auto.offset.reset=latest. \
+                     `highwater group reset-offsets GROUP --topic {name} --to-earliest --execute` prevents that."
                 ));
             }
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;

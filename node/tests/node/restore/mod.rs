@@ -1,6 +1,7 @@
 //! `highwater restore` with real processes, and a directory as the object store.
 
 mod backups;
+mod group_offsets;
 mod omissions;
 mod open_cluster;
 mod other_clusters;
@@ -172,7 +173,7 @@ fn three_nodes_are_restored_after_losing_all_disks_twice() {
     assert_eq!(fixture.run_ok(&bootstrap, "consume prices"), numbers(0..10));
     assert!(fixture.run_ok(&bootstrap, "schema show orders-value").contains("Order"));
     assert!(fixture.run_ok(&bootstrap, "topic describe orders").contains("900000000"));
-    fixture.run_ok(&bootstrap, "produce orders --file ten.txt");
+    fixture.run_ok(&bootstrap, "produce orders --file ten.txt --value-format raw");
     fixture.wait_for_backup(&[("orders", 20)]);
     drop(new);
 
@@ -240,7 +241,7 @@ fn restoring_a_deleted_topic_overwrites_nothing() {
     fixture.assert_fails(&bootstrap, "restore URL --topic trips", "no backup with a topic trips");
     fixture.run_ok(&bootstrap, "topic delete orders rides");
 
-    assert!(fixture.run_ok(&bootstrap, "restore URL --topic rides").contains("offsets of groups"));
+    assert!(fixture.run_ok(&bootstrap, "restore URL --topic rides").contains("Restored: 1 topic"));
     assert!(fixture.run_ok(&bootstrap, "restore URL --topic rides").contains("Nothing is changed"));
     fixture.run_ok(&bootstrap, "produce rides --file ten.txt");
     assert_eq!(fixture.run_ok(&bootstrap, "consume rides"), numbers(0..10).repeat(2));

@@ -8,6 +8,7 @@
 
 mod cluster;
 mod error;
+mod group_offsets;
 mod host;
 mod lineage;
 mod namesakes;
@@ -22,6 +23,7 @@ mod topic;
 mod watch;
 
 pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence};
+pub use group_offsets::SavedGroup;
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use probe::{ProbeLookup, StoreProbe};
 pub use ranges::{LogQueryError, PartitionRange};
