@@ -218,11 +218,11 @@ fn change(
         match target {
             Resource::AllBrokers => risks.extend(disabling::warning(&client, None, &changes).await),
             Resource::Broker(id) => {
-                risks.extend(disabling::warning(&client, Some(BrokerId(*id)), &changes).await)
+                risks.extend(disabling::warning(&client, Some(BrokerId(*id)), &changes).await);
             }
             // The cluster refuses this change unless `remote.log.delete.on.disable` accepts the loss.
             Resource::Topic(topic) => {
-                notes.extend(disabling::tiering_warning(&client, topic, &changes).await)
+                notes.extend(disabling::tiering_warning(&client, topic, &changes).await);
             }
             Resource::Group(_) => {}
         }
