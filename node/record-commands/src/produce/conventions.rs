@@ -36,13 +36,14 @@ impl Conventions {
     ) -> Result<Self, CliError> {
         let is_plain =
             |part| encoders.schema(part).is_none() && encoders.options.format(part) == DataFormat::Auto;
+        let needs_subjects = is_plain(RecordPart::Value) || (is_plain(RecordPart::Key) && args.has_keys());
         let subjects = match args.schemas.registry.registry(&args.connect, cluster) {
-            Ok(registry) => registry
+            Ok(registry) if needs_subjects => registry
                 .with_request_timeout(REGISTRY_TIMEOUT)
                 .subjects(Deleted::Hidden)
                 .await
                 .unwrap_or_default(),
-            Err(_) => Vec::new(),
+            _ => Vec::new(),
         };
         let subject_of = |part| subject::find_for_topic(&subjects, &args.topic, part);
         let mut schemas =
@@ -56,7 +57,7 @@ impl Conventions {
         let is_compacted = settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let uses_default_hash =
             args.partition.is_none() && args.key_hash.is_none() && topic.partitions.len() > 1;
-        let needs_placement = uses_default_hash && (is_compacted || args.empty_as_null);
+        let needs_placement = args.has_keys() && uses_default_hash && (is_compacted || args.empty_as_null);
         let mut placement_conflict = None;
         if (may_have_schema || needs_placement)
             && !is_denied_on_topic(cluster, &args.topic, Operation::Read).await

@@ -203,8 +203,7 @@ fn produce_and_report(
     output: Output,
     interruption: &Interruption,
 ) -> Result<(), CliError> {
-    let has_keys = args.key.is_some() || args.key_separator.is_some() || args.from_json;
-    if args.schemas.has_key_schema() && !has_keys {
+    if args.schemas.has_key_schema() && !args.has_keys() {
         return Err(CliError::usage("--key-schema needs keys: give --key or --key-separator"));
     }
     let input = input::Input::open(args.file.as_deref())?;
@@ -326,6 +325,10 @@ fn conclude(
 }
 
 impl ProduceArgs {
+    const fn has_keys(&self) -> bool {
+        self.key.is_some() || self.key_separator.is_some() || self.from_json
+    }
+
     fn framing(&self) -> Framing {
         match &self.delimiter {
             Some(delimiter) => Framing::At(delimiter.clone()),
