@@ -36,7 +36,7 @@ pub(super) enum UserCommand {
     /// List the users that have a SCRAM password
     #[command(alias = "ls", after_help = "Examples:\n  highwater user list --json")]
     List(ConnectArgs),
-    /// Remove a user's SCRAM passwords, but keep the user's ACLs
+    /// Remove a user's SCRAM passwords, and end its connections and delegation tokens. The user's ACLs stay
     #[command(aliases = ["delete", "rm"])]
     Remove(RemoveArgs),
 }
@@ -58,7 +58,8 @@ pub(super) struct AddArgs {
     /// Write client settings files for the user into this directory. The files contain the password
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
-    /// If the user already exists, replace the password. With --save, also overwrite the user's client settings files
+    /// If the user already exists, replace the password, which ends the user's connections and delegation tokens. With
+    /// --save, also overwrite the user's client settings files
     #[arg(long)]
     replace: bool,
     /// The number of hash iterations for the password, from 4096 to 16384
@@ -100,6 +101,15 @@ fn strip_principal_prefix(name: &str) -> &str {
 /// way to learn that `user` has such a password.
 fn is_own_plain_login(connect: &ConnectArgs, user: &str) -> Result<bool, CliError> {
     Ok(matches!(connect.dial()?.login(), Some(Login::Plain(name, _)) if name == user))
+}
+
+/// Orders `hashes` so that the mechanism of this command's own login comes last. A user who changes that credential
+/// loses the connection.
+fn with_own_login_last(connect: &ConnectArgs, mut hashes: Vec<Hash>) -> Result<Vec<Hash>, CliError> {
+    if let Some(Login::Scram(own, ..)) = connect.dial()?.login() {
+        hashes.sort_by_key(|hash| hash == own);
+    }
+    Ok(hashes)
 }
 
 fn warn_about_plain_password(connect: &ConnectArgs, user: &str) -> Result<(), CliError> {
@@ -202,7 +212,7 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
             return permissions::check_alter_cluster(&cluster).await;
         }
         open_folder(mode)?;
-        set_password(&cluster, user, password, args.iterations).await
+        set_password(args, &cluster, user, password).await
     })?;
     if mode.is_dry_run() {
         let writes = String::from_iter(files.iter().map(|file| format!("would write {file}\n")));
@@ -223,9 +233,10 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-async fn set_password(cluster: &Client, user: &str, password: &str, iterations: u32) -> Result<(), CliError> {
+async fn set_password(args: &AddArgs, cluster: &Client, user: &str, password: &str) -> Result<(), CliError> {
+    let iterations = args.iterations;
     let mut applied = Vec::new();
-    for hash in Hash::ALL {
+    for hash in with_own_login_last(&args.connect, Hash::ALL.into())? {
         let salt = random_text();
         let salted_password = hash.salted_password(password.as_bytes(), salt.as_bytes(), iterations).into();
         let upsertion = ScramCredentialUpsertion {
@@ -272,8 +283,8 @@ fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
             return permissions::check_alter_cluster(&cluster).await.map(|()| User::of(found));
         }
         let mut applied = Vec::new();
-        for hash in &found.1 {
-            let deletions = vec![ScramCredentialDeletion { name: user.to_owned(), mechanism: *hash as i8 }];
+        for hash in with_own_login_last(&args.connect, found.1.clone())? {
+            let deletions = vec![ScramCredentialDeletion { name: user.to_owned(), mechanism: hash as i8 }];
             alter(
                 &cluster,
                 &format!("user {user} cannot be removed"),
@@ -281,13 +292,12 @@ fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
             )
             .await
             .map_err(|error| after_applying(error, &applied))?;
-            applied.push(format!("the removal of the password for {}", Mechanism::Scram(*hash).name()));
+            applied.push(format!("the removal of the password for {}", Mechanism::Scram(hash).name()));
         }
         Ok(User::of(found))
     })?;
     warn_about_plain_password(&args.connect, user)?;
     let verb = mode.wording("removed", "would remove");
     let advice = format!("`highwater acl remove --user {user}` revokes its permissions");
-    output
-        .print_change(mode, &removed, |_| format!("{verb} user {user}\nits rules and tokens stay: {advice}"))
+    output.print_change(mode, &removed, |_| format!("{verb} user {user}\nits rules stay: {advice}"))
 }

@@ -74,6 +74,9 @@ impl Controller {
     }
 
     /// Validates all changes to one user and returns their records. The first invalid change rejects them all.
+    ///
+    /// Whoever knew a replaced or removed password may have created delegation tokens with it, so the records also
+    /// remove the tokens that the user owns or has requested.
     fn plan_user_changes(
         &self,
         user: &str,
@@ -82,7 +85,9 @@ impl Controller {
         self.check_security_supported()?;
         check_user_name(user)
             .map_err(|error| ApiError::new(ErrorCode::UnacceptableCredential, error.to_string()))?;
+        let security = self.latest.security();
         let mut seen = SortedSet::new();
+        let mut revokes_password = false;
         let plan = |(code, upsertion): CredentialChange<'_>| {
             let hash = Hash::of_code(code).ok_or_else(|| {
                 ApiError::new(
@@ -97,18 +102,27 @@ impl Controller {
                     format!("The request changes the user's {mechanism} password twice."),
                 ));
             }
-            if upsertion.is_none()
-                && !self.latest.security().credentials.contains_key(&(hash, user.to_owned()))
-            {
+            let previous = security.credentials.get(&(hash, user.to_owned()));
+            if upsertion.is_none() && previous.is_none() {
                 return Err(ApiError::new(
                     ErrorCode::ResourceNotFound,
                     format!("The user has no password for {mechanism}."),
                 ));
             }
             let credential = upsertion.map(|upsertion| validate_credential(hash, upsertion)).transpose()?;
+            revokes_password |= previous.is_some() && previous != credential.as_ref();
             Ok(Record::Security(SecurityRecord::Credential(user.to_owned(), hash, credential)))
         };
-        changes.into_iter().map(plan).collect()
+        let mut records = changes.into_iter().map(plan).collect::<Result<Vec<_>, _>>()?;
+        if revokes_password {
+            let principal = format!("User:{user}");
+            let tokens = security
+                .tokens
+                .iter()
+                .filter(|(_, token)| token.owner == principal || token.requester == principal);
+            records.extend(tokens.map(|(id, _)| Record::Security(SecurityRecord::Token(id.clone(), None))));
+        }
+        Ok(records)
     }
 }
 

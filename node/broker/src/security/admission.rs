@@ -2,7 +2,6 @@
 //! settings under which it admits nobody.
 
 use super::NodeSecurity;
-use super::revocation::AuthenticatedAccount;
 use crate::config::HttpAccess;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::security::sasl::Mechanism;
@@ -27,21 +26,6 @@ pub(super) enum LoginMethod {
         mechanism: &'static str,
         listener: Option<Arc<str>>,
     },
-}
-
-impl LoginMethod {
-    /// Returns the method of a client whose password matched `account`.
-    pub(super) fn for_password(account: &AuthenticatedAccount) -> Self {
-        match account {
-            AuthenticatedAccount::Plain { listener, .. } => {
-                Self::Sasl { mechanism: Mechanism::Plain.name(), listener: Some(listener.clone()) }
-            }
-            AuthenticatedAccount::Scram { hash, .. } => {
-                Self::Sasl { mechanism: Mechanism::Scram(*hash).name(), listener: None }
-            }
-            _ => unreachable!("only PLAIN and SCRAM accounts have passwords"),
-        }
-    }
 }
 
 impl NodeSecurity {

@@ -7,7 +7,7 @@
 use super::NodeSecurity;
 use super::admission::{Admission, LoginMethod};
 use super::bound_users::AnnouncedBoundUsers;
-use super::revocation::{AccountStatus, AuthenticatedAccount};
+use super::revocation::{AccountStatus, AuthenticatedAccount, UserPasswords};
 use super::tokens::{SigningKey, TokenOutcome};
 use crate::config::{ADMIN_LISTENER, HTTP_LISTENER, HttpAccess};
 use crate::runtime::time_slicing::{TaskAborted, TimeSlicedPool, TimeSlicedTask};
@@ -282,14 +282,17 @@ impl NodeSecurity {
         }
         let (claimed_user, result) = match &credentials {
             HttpCredentials::Basic(user, password) => {
-                let account = self.check_password(pool, &image, &offered, user, password).await;
-                let login = |account: AuthenticatedAccount| {
-                    let method = LoginMethod::for_password(&account);
-                    let account = self.http_account(&image, listeners, user);
-                    let account_status = Some(self.register_account(account));
+                let method = self.check_password(pool, &image, &offered, user, password).await;
+                let login = |method| {
+                    let passwords = UserPasswords {
+                        user: user.clone(),
+                        scram_hashes: Hash::ALL.into(),
+                        plain_listeners: listeners.iter().copied().map(Arc::from).collect(),
+                    };
+                    let account_status = Some(self.register_password(&image, passwords));
                     (HttpLogin { account_status, ..HttpLogin::for_user(user) }, method)
                 };
-                (user.as_str(), account.map(login))
+                (user.as_str(), method.map(login))
             }
             HttpCredentials::Bearer(token) => match self.check_token(access, &offered, token).await? {
                 // A signature cannot be guessed, so a valid token is never delayed, even if other clients of
@@ -321,7 +324,7 @@ impl NodeSecurity {
         })
     }
 
-    /// Checks a password against the offered PLAIN and SCRAM mechanisms. Returns the matching account.
+    /// Checks a password against the offered PLAIN and SCRAM mechanisms. Returns the one that matches.
     async fn check_password(
         &self,
         pool: &TimeSlicedPool,
@@ -329,20 +332,21 @@ impl NodeSecurity {
         offered: &[(&str, Mechanism)],
         user: &str,
         password: &str,
-    ) -> Result<AuthenticatedAccount, CredentialsRejection> {
+    ) -> Result<LoginMethod, CredentialsRejection> {
         let mut hashes = SortedSet::new();
         for (listener, mechanism) in offered {
             match mechanism {
                 Mechanism::Plain if self.is_valid_plain_password(image, listener, user, password) => {
-                    return Ok(AuthenticatedAccount::Plain {
-                        listener: (*listener).into(),
-                        user: user.to_owned(),
+                    return Ok(LoginMethod::Sasl {
+                        mechanism: mechanism.name(),
+                        listener: Some((*listener).into()),
                     });
                 }
                 Mechanism::Scram(hash) => drop(hashes.insert(*hash)),
                 Mechanism::Plain | Mechanism::OAuthBearer => {}
             }
         }
+        let scram = |hash| LoginMethod::Sasl { mechanism: Mechanism::Scram(hash).name(), listener: None };
         let digest = Secret(Hash::Sha256.salted_password(password.as_bytes(), user.as_bytes(), 1));
         let accounts = Vec::from_iter(hashes.iter().map(|hash| (*hash, user.to_owned())));
         let credential = |account| image.security().credentials.get(account);
@@ -353,7 +357,7 @@ impl NodeSecurity {
             })
         };
         if let Some((hash, _)) = accounts.iter().find(|account| is_cached(*account)) {
-            return Ok(AuthenticatedAccount::Scram { hash: *hash, user: user.to_owned() });
+            return Ok(scram(*hash));
         }
         for account in &accounts {
             let (sender, is_correct) = oneshot::channel();
@@ -367,7 +371,7 @@ impl NodeSecurity {
             });
             if let (Ok(true), Some(credential)) = (is_correct.await, credential(account)) {
                 self.verified_passwords.lock().insert(account.clone(), (credential.clone(), digest));
-                return Ok(AuthenticatedAccount::Scram { hash: account.0, user: user.to_owned() });
+                return Ok(scram(account.0));
             }
         }
         Err(CredentialsRejection::WrongPassword)

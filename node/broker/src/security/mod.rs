@@ -34,7 +34,7 @@ use highwater_core::security::scram::Hash;
 use highwater_core::security::{ANONYMOUS, Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use revocation::{AccountStatus, ActiveAccounts, AuthenticatedAccount};
+use revocation::{AccountStatus, ActiveAccounts, AuthenticatedAccount, UserPasswords};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -89,7 +89,7 @@ impl NodeSecurity {
     }
 
     /// Applies the security effects of metadata `records`, whose image is already published: revokes the logins
-    /// of removed accounts, and warns once if the cluster uses ACLs that this node does not enforce.
+    /// whose credentials have changed, and warns once if the cluster uses ACLs that this node does not enforce.
     pub(crate) fn apply_records(&self, records: &[Record], changes: &MetadataChanges) {
         if changes.has_availability_change || changes.has_registration_change {
             self.bound_users.update(&self.view.image(), self.view.id());
@@ -120,32 +120,22 @@ impl NodeSecurity {
         Arc::new(status)
     }
 
-    /// Returns a predicate that tests whether a SCRAM user, PLAIN user or unexpired delegation token exists in
-    /// `image`.
+    /// Returns a predicate that tests whether a login's credential is still valid in `image`.
     fn account_exists_in<'a>(
         &'a self,
         image: &'a MetadataImage,
     ) -> impl FnMut(&AuthenticatedAccount) -> bool + 'a {
-        let mut jaas_options: SortedMap<Arc<str>, ConfigMap> = SortedMap::new();
+        let mut jaas_options = SortedMap::new();
         move |account| match account {
-            AuthenticatedAccount::Scram { hash, user } => {
-                image.security().credentials.contains_key(&(*hash, user.clone()))
+            AuthenticatedAccount::Password { passwords, digest } => {
+                self.password_digest(image, passwords, &mut jaas_options) == *digest
             }
             AuthenticatedAccount::Token { id } => image
                 .security()
                 .tokens
                 .get(id)
                 .is_some_and(|token| self.view.clock().now().wall < token.expires),
-            AuthenticatedAccount::Plain { listener, user } => {
-                let options = jaas_options
-                    .entry(listener.clone())
-                    .or_insert_with(|| self.plain_jaas_options(image, listener));
-                options.contains_key(&format!("user_{user}"))
-            }
             AuthenticatedAccount::HttpAdmission(admission) => self.still_admits(image, admission),
-            AuthenticatedAccount::HttpPassword { user, listeners, password_digest } => {
-                self.password_digest(image, listeners, user) == *password_digest
-            }
         }
     }
 
@@ -154,24 +144,32 @@ impl NodeSecurity {
         jaas::options(entry.unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Returns the account of an HTTP client. `image` must be the one against which the password was checked,
-    /// so that a concurrent change of the password revokes the login.
-    fn http_account(&self, image: &MetadataImage, listeners: &[&str], user: &str) -> AuthenticatedAccount {
-        let listeners = Vec::from_iter(listeners.iter().copied().map(Arc::from));
-        let password_digest = self.password_digest(image, &listeners, user);
-        AuthenticatedAccount::HttpPassword { user: user.to_owned(), listeners, password_digest }
+    /// Like [`Self::register_account`], for a login by password. `image` must be the one against which the password was
+    /// checked, so that a concurrent change of the password revokes the login.
+    fn register_password(&self, image: &MetadataImage, passwords: UserPasswords) -> Arc<AccountStatus> {
+        let digest = self.password_digest(image, &passwords, &mut SortedMap::new());
+        self.register_account(AuthenticatedAccount::Password { passwords, digest })
     }
 
-    /// Hashes all SCRAM credentials of `user`, and its PLAIN passwords at `listeners`.
-    fn password_digest(&self, image: &MetadataImage, listeners: &[Arc<str>], user: &str) -> Vec<u8> {
-        let scram = Hash::ALL.map(|hash| image.security().credentials.get(&(hash, user.to_owned())));
-        let option = format!("user_{user}");
-        let plain = Vec::from_iter(
-            listeners.iter().map(|listener| self.plain_jaas_options(image, listener).remove(&option)),
+    /// Hashes the values of `passwords` in `image`. `jaas_options` caches the parsed JAAS entry of each listener.
+    fn password_digest(
+        &self,
+        image: &MetadataImage,
+        passwords: &UserPasswords,
+        jaas_options: &mut SortedMap<Arc<str>, ConfigMap>,
+    ) -> Vec<u8> {
+        let UserPasswords { user, scram_hashes, plain_listeners } = passwords;
+        let scram = Vec::from_iter(
+            scram_hashes.iter().map(|hash| image.security().credentials.get(&(*hash, user.clone()))),
         );
-        let passwords =
-            serde_json::to_vec(&(scram, plain)).expect("credentials consist of strings and numbers");
-        Hash::Sha256.salted_password(&passwords, user.as_bytes(), 1)
+        let plain = Vec::from_iter(plain_listeners.iter().map(|listener| {
+            let options = jaas_options
+                .entry(listener.clone())
+                .or_insert_with(|| self.plain_jaas_options(image, listener));
+            options.get(&format!("user_{user}")).cloned()
+        }));
+        let values = serde_json::to_vec(&(scram, plain)).expect("credentials consist of strings and numbers");
+        Hash::Sha256.salted_password(&values, user.as_bytes(), 1)
     }
 
     /// Returns a warning if this node has no authorizer although its cluster uses ACLs, so that clients can

@@ -1,57 +1,35 @@
-//! Closes the connections of a user whose account is removed. Kafka keeps them open until they must
+//! Closes the connections of a user whose password is replaced or removed. Kafka keeps them open until they must
 //! re-authenticate, which by default is never.
 
 use super::admission::Admission;
-use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::Hash;
 use highwater_core::sorted::SortedMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// The PLAIN user, SCRAM user or delegation token with which a client has authenticated. A password change
-/// leaves the account the same, so that a rotation does not disconnect running clients.
+/// The credential with which a client has authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AuthenticatedAccount {
-    /// A PLAIN user in the JAAS configuration of a listener.
-    Plain {
-        listener: Arc<str>,
-        user: String,
-    },
-    Scram {
-        hash: Hash,
-        user: String,
+    /// A login that ends when the digest of its passwords changes.
+    Password {
+        passwords: UserPasswords,
+        digest: Vec<u8>,
     },
     Token {
         id: String,
-    },
-    /// A password sent over HTTP, which is the exception: its login ends when any password of the user changes. HTTP
-    /// names no mechanism, so an administrator cannot know which of the passwords a client has used.
-    HttpPassword {
-        user: String,
-        listeners: Vec<Arc<str>>,
-        password_digest: Vec<u8>,
     },
     /// All clients that entered an HTTP port in one way. They are revoked when the port stops accepting it.
     HttpAdmission(Admission),
 }
 
-impl AuthenticatedAccount {
-    /// Returns the account that a successful authentication used. Returns `None` for OAUTHBEARER, whose session
-    /// ends when its token expires.
-    pub(super) fn for_mechanism(
-        mechanism: Mechanism,
-        listener: &Arc<str>,
-        user: &str,
-        is_token: bool,
-    ) -> Option<Self> {
-        let user = user.to_owned();
-        match mechanism {
-            Mechanism::Plain => Some(Self::Plain { listener: listener.clone(), user }),
-            Mechanism::Scram(_) if is_token => Some(Self::Token { id: user }),
-            Mechanism::Scram(hash) => Some(Self::Scram { hash, user }),
-            Mechanism::OAuthBearer => None,
-        }
-    }
+/// The passwords of one user on which a login depends. A Kafka connection depends on one. An HTTP login depends on all,
+/// because HTTP names no mechanism, so an administrator cannot know which of them a client has used.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct UserPasswords {
+    pub(super) user: String,
+    pub(super) scram_hashes: Vec<Hash>,
+    /// The listeners whose JAAS configuration holds a PLAIN password.
+    pub(super) plain_listeners: Vec<Arc<str>>,
 }
 
 /// The revocation flag that all connections of an account share. Each connection checks it before every

@@ -1,7 +1,7 @@
 //! Handles SaslHandshake (17) and SaslAuthenticate (36) on a SASL listener, and decides which other requests
 //! may pass (KIP-43, KIP-152, KIP-368).
 
-use super::revocation::{AccountStatus, AuthenticatedAccount};
+use super::revocation::{AccountStatus, AuthenticatedAccount, UserPasswords};
 use super::tokens::SigningKey;
 use super::{NodeSecurity, STALE_METADATA_REASON};
 use bytes::Bytes;
@@ -48,7 +48,7 @@ pub(crate) struct SaslSession {
     phase: LoginPhase,
     state: SaslState,
     authenticated: Option<(Mechanism, AuthenticatedPrincipal)>,
-    /// The shared flag that shows whether the most recently authenticated account has been removed. `None`
+    /// The shared flag that shows whether the most recently authenticated account has been revoked. `None`
     /// before authentication and with OAUTHBEARER.
     account_status: Option<Arc<AccountStatus>>,
     /// With OAUTHBEARER, the key that signed the most recent token.
@@ -131,7 +131,7 @@ impl SaslSession {
             SaslState::Authenticated(_)
                 if self.account_status.as_ref().is_some_and(|account_status| account_status.is_revoked()) =>
             {
-                format!("the account with which {} has authenticated was removed", principal())
+                format!("the credential with which {} has authenticated was replaced or removed", principal())
             }
             SaslState::Authenticated(_)
                 if self.signing_key.as_ref().is_some_and(SigningKey::is_withdrawn) =>
@@ -285,9 +285,19 @@ impl SaslSession {
         );
         tracing::debug!(peer = %self.conn.peer, principal = authenticated.principal, mechanism = mechanism.name(), "authenticated");
         let reply = self.exchange_reply(header, authenticated.message.clone(), lifetime_ms.unwrap_or(0));
-        let account =
-            AuthenticatedAccount::for_mechanism(mechanism, &listener, &exchange.user, authenticated.is_token);
-        self.account_status = account.map(|account| security.register_account(account));
+        let user = exchange.user;
+        let register_password = |user, scram_hashes, plain_listeners| {
+            security.register_password(&image, UserPasswords { user, scram_hashes, plain_listeners })
+        };
+        self.account_status = match mechanism {
+            Mechanism::Plain => Some(register_password(user, Vec::new(), vec![listener])),
+            Mechanism::Scram(_) if authenticated.is_token => {
+                Some(security.register_account(AuthenticatedAccount::Token { id: user }))
+            }
+            Mechanism::Scram(hash) => Some(register_password(user, vec![hash], Vec::new())),
+            // The session ends when its token expires.
+            Mechanism::OAuthBearer => None,
+        };
         self.signing_key = bearer_validator
             .zip(authenticated.signing_key)
             .map(|(validator, id)| SigningKey { validator, id });
