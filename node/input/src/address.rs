@@ -90,6 +90,11 @@ impl HostPort {
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
+
+    /// Whether only this machine can reach the host. Does not resolve host names.
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+    }
 }
 
 fn parse_port(port: &str) -> Result<u16, AddressError> {

@@ -113,6 +113,7 @@ fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
         Explanations::Topic { settings }
     } else {
         let mut config = settings::load(&args.settings)?;
+        config.confine_ports(&[]).map_err(CliError::usage)?;
         NodeCredentials::load(&config, &[]).map_err(CliError::usage)?;
         config.warnings.extend(settings::refused_by_directory(&config));
         let mut settings = explain(&config);

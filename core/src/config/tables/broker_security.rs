@@ -48,7 +48,8 @@ definitions! {
         "Authentication between nodes, using the username and password from sasl.jaas.config. To enable \
          it in a running cluster, go from 'none' to 'accepted', then 'preferred', then 'required', with a \
          rolling restart for each step. The default depends on the security protocol of the controller \
-         listener and the inter-broker listener.";
+         listener and the inter-broker listener. If clients must authenticate, a node leaves its peer port \
+         open only if you set this setting or highwater.peer.tls.";
     "highwater.peer.tls", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "TLS between nodes. To enable it in a running cluster, go from 'none' to 'accepted', then \
          'preferred', then 'required', with a rolling restart for each step. The default depends on the \
@@ -118,9 +119,8 @@ definitions! {
         "Whether the node accepts OAuth tokens regardless of their audience. This setting applies only if \
          sasl.oauthbearer.expected.audience is not set.";
     "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether to suppress the warning about unchecked OAuth issuers. If \
-         sasl.oauthbearer.expected.issuer is not set, the node accepts tokens from any issuer, and warns \
-         about this in its log and its health report.";
+        "Whether a node may start with OAuth but without sasl.oauthbearer.expected.issuer. It then accepts \
+         tokens from any issuer, which may include other tenants of your provider.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         ValidValues::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
         "Algorithm used to sign the assertion that Kafka presents to the OAuth provider.";
@@ -164,7 +164,8 @@ definitions! {
          node accepts only tokens without an audience, unless sasl.oauthbearer.allow.unverified.audience \
          is true.";
     "sasl.oauthbearer.expected.issuer", String, None, ValidValues::Any, High, ReadOnly, Implemented,
-        "Issuer that a client's OAuth token must specify. If it is not set, the node accepts any issuer.";
+        "Issuer that a client's OAuth token must specify. OAuth requires this setting, unless \
+         sasl.oauthbearer.allow.unverified.issuer is true.";
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Milliseconds between downloads of the keys used to verify OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Some("10000"),

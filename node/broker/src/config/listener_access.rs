@@ -106,6 +106,9 @@ pub struct ListenerAccessTable {
     /// Whether a client listener or HTTP port requires authentication, or ACLs are enabled. If so, ports that
     /// allow anonymous access cause a warning.
     has_client_restrictions: bool,
+    /// Whether a client listener requires authentication, and no other one is open. A dedicated controller has no such
+    /// listeners, so its ACLs decide.
+    pub(super) must_clients_authenticate: bool,
 }
 
 /// The listener name under which the schema registry's port looks up its `ssl` and `sasl` settings.
@@ -139,6 +142,11 @@ impl ListenerAccessTable {
         } else {
             has_acls || authenticating_listeners == config.listeners.len()
         };
+        let must_clients_authenticate = if config.listeners.is_empty() {
+            !can_anonymous_read(fixed)
+        } else {
+            authenticating_listeners > 0 && !rows.iter().any(|row| row.is_open)
+        };
         rows.push(peer_row(config, &nodes));
         let names = Vec::from_iter(config.listeners.iter().map(|listener| listener.name.clone()));
         let ui_users = if authenticating_listeners > 0 { ui_users(fixed, names.clone()) } else { None };
@@ -161,6 +169,7 @@ impl ListenerAccessTable {
             schemas,
             http,
             has_client_restrictions: has_acls || authenticating_listeners > 0 || has_http_login,
+            must_clients_authenticate,
         }
     }
 
@@ -285,10 +294,6 @@ fn acl_governed_row(
     required_credentials: Option<String>,
 ) -> PortAccess {
     let authorizer = Authorizer::from_config(fixed);
-    let anonymous = AclSubject { principal: ANONYMOUS, host: Ipv4Addr::UNSPECIFIED.into() };
-    let can_anonymous_read = authorizer.as_ref().is_none_or(|authorizer| {
-        authorizer.decide(&Acls::default(), anonymous, Operation::Read, Resource::topic("any")).is_allowed()
-    });
     let permissions = match &authorizer {
         None => EVERYTHING,
         Some(authorizer) if required_credentials.is_none() && authorizer.is_super_user(ANONYMOUS) => {
@@ -303,11 +308,19 @@ fn acl_governed_row(
         port,
         address,
         has_tls,
-        is_open: required_credentials.is_none() && can_anonymous_read,
+        is_open: required_credentials.is_none() && can_anonymous_read(fixed),
         allowed_callers: required_credentials
             .unwrap_or_else(|| format!("any unauthenticated client, as {ANONYMOUS}")),
         permissions,
     }
+}
+
+/// Whether an anonymous client may read a topic that has no ACLs.
+fn can_anonymous_read(fixed: &ConfigMap) -> bool {
+    let anonymous = AclSubject { principal: ANONYMOUS, host: Ipv4Addr::UNSPECIFIED.into() };
+    Authorizer::from_config(fixed).is_none_or(|authorizer| {
+        authorizer.decide(&Acls::default(), anonymous, Operation::Read, Resource::topic("any")).is_allowed()
+    })
 }
 
 fn peer_row(config: &NodeConfig, nodes: &PeerAccess) -> PortAccess {
@@ -355,10 +368,7 @@ fn admin_rows(config: &NodeConfig, ui_needs_password: bool, users: Option<&HttpA
     let (address, is_local) = match &config.admin {
         AdminListener::None => return Vec::new(),
         AdminListener::Default => ("127.0.0.1".to_owned(), true),
-        AdminListener::At(bind_address) => {
-            let is_loopback = bind_address.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-            (bind_address.to_string(), is_loopback || bind_address.host == "localhost")
-        }
+        AdminListener::At(bind_address) => (bind_address.to_string(), bind_address.is_loopback()),
     };
     let has_password = config.admin_password.is_some();
     let is_open = !has_password && !ui_needs_password && is_local;

@@ -6,6 +6,7 @@
 //! Kafka, because such files also contain the settings of plug-ins; elsewhere it is an error. This module only
 //! produces the configuration; other modules act on it.
 
+mod confinement;
 mod environment;
 mod explain;
 mod flags;
@@ -26,6 +27,7 @@ mod shadowed;
 mod toml_file;
 mod warnings;
 
+pub use confinement::PeerConfinement;
 pub use explain::{SettingExplanation, TopicSetting, explain, group_settings, topic_settings};
 use highwater_input::AddressError;
 pub use highwater_input::{CLIENT_PORT, HostPort, text};
@@ -40,7 +42,6 @@ pub use loader::ConfigLoader;
 use loader::is_known;
 pub use peer_access::{EnforcementLevel, NodeAccount, PeerAccess};
 pub use roles::Roles;
-pub(crate) use setting_usage::ISSUER_REMEDY;
 pub use setting_usage::SettingUsage;
 
 use highwater_core::config::{
@@ -104,6 +105,11 @@ enum SettingError {
     NoDirectory,
     #[error("log.dirs names {count} directories ({text}); this release keeps its data in one")]
     SeveralDirectories { count: usize, text: String },
+    #[error(
+        "metadata.log.dir is {0}, but this broker keeps its metadata in its data directory: remove the setting, \
+         and make sure that log.dirs is on a persistent volume"
+    )]
+    SeparateMetadataDirectory(String),
     #[error("{PEER_LISTENER_SETTING} must not be empty")]
     EmptyPeerListener,
     #[error(transparent)]
@@ -413,7 +419,13 @@ fn data_dir(fixed: &ConfigMap) -> Result<PathBuf, SettingError> {
     let text = effective(fixed, "log.dirs").or_else(|| effective(fixed, "log.dir")).unwrap_or_default();
     let dirs: Vec<_> = split_list(text).collect();
     match dirs.as_slice() {
-        [dir] => Ok(PathBuf::from(dir)),
+        [dir] => match fixed.get("metadata.log.dir") {
+            // The operator may have put only that directory on a persistent volume.
+            Some(other) if !other.is_empty() && !PathBuf::from(other).starts_with(dir) => {
+                Err(SettingError::SeparateMetadataDirectory(other.clone()))
+            }
+            _ => Ok(PathBuf::from(dir)),
+        },
         [] => Err(SettingError::NoDirectory),
         _ => Err(SettingError::SeveralDirectories { count: dirs.len(), text: text.to_owned() }),
     }

@@ -3,8 +3,7 @@
 use super::peer_access::{self, EnforcementLevel, LOGIN};
 use super::text::{self, EncodingFallback};
 use super::{
-    HTTP_LISTENER, HttpSettings, ISSUER_REMEDY, Listener, NodeConfig, PortKind, SCHEMAS_LISTENER, SaslSource,
-    SettingUsage,
+    HTTP_LISTENER, HttpSettings, Listener, NodeConfig, PortKind, SCHEMAS_LISTENER, SaslSource, SettingUsage,
 };
 use highwater_core::config::{BROKER, ConfigMap};
 use highwater_core::security::sasl::Mechanism;
@@ -158,8 +157,6 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
     }
     warnings.extend(http_port_warnings(config));
     let usage = SettingUsage::from_config(config);
-    warnings
-        .extend(usage.unverified_issuers(&config.fixed).map(|problem| format!("{problem}. {ISSUER_REMEDY}")));
     warnings.extend(usage.certificate_warnings(ListenerSettings::from_static_config(&config.fixed, "")));
     warnings.extend(usage.static_warnings(config));
     for user in Authorizer::super_users(&config.fixed) {

@@ -31,10 +31,6 @@ pub(super) const OAUTH_SETTINGS: &[&str] = &[
     "sasl.oauthbearer.sub.claim.name",
 ];
 
-/// The remedy for each of [`SettingUsage::unverified_issuers`].
-pub(crate) const ISSUER_REMEDY: &str = "Set sasl.oauthbearer.expected.issuer, because a provider may sign the tokens of \
-    all its tenants with the same keys. To accept any issuer, set sasl.oauthbearer.allow.unverified.issuer=true.";
-
 /// The ports of a node that read `ssl` and `sasl` settings.
 #[derive(Clone, Debug, Default)]
 pub struct SettingUsage {
@@ -109,8 +105,9 @@ impl SettingUsage {
         self.ports.iter().filter(|port| port.has_oauth(fixed)).map(|port| port.listener.as_str())
     }
 
-    /// Describes each port that accepts tokens of any issuer without the operator's confirmation.
-    pub(crate) fn unverified_issuers(&self, fixed: &ConfigMap) -> impl Iterator<Item = String> {
+    /// Returns an error for each port that would accept tokens of any issuer without the operator's confirmation. A
+    /// provider may sign the tokens of all its tenants with the same keys.
+    pub(super) fn unverified_issuers(&self, fixed: &ConfigMap) -> impl Iterator<Item = String> {
         let ports = self.ports.iter().filter(|port| {
             let settings = ListenerSettings::from_static_config(fixed, &port.listener)
                 .with_mechanism(Mechanism::OAuthBearer);
@@ -118,7 +115,7 @@ impl SettingUsage {
                 && settings.text(EXPECTED_ISSUER).is_none()
                 && settings.text(ALLOW_UNVERIFIED_ISSUER) != Some("true")
         });
-        ports.map(|port| format!("{} accepts OAuth tokens of any issuer", port.kind))
+        ports.map(|port| format!("{} would accept OAuth tokens of any issuer: set {EXPECTED_ISSUER}, or {ALLOW_UNVERIFIED_ISSUER}=true", port.kind))
     }
 
     /// Returns warnings about the static security settings that have no effect. Omits those that Highwater does

@@ -50,7 +50,6 @@ impl Node {
         findings.extend(self.rollback_finding());
         findings.extend(self.truncated_records_finding());
         findings.extend(self.unsaved_records_finding());
-        findings.extend(self.security().findings());
         findings.extend(self.security().reload_finding());
         findings.extend(self.health_gauges().certificate_finding(self.id()));
         findings.extend(shared_address_finding(&self.image(), self.id()));

@@ -1,7 +1,7 @@
 //! Reports security settings that protect less than they appear to, while the node runs.
 
 use super::NodeSecurity;
-use crate::config::{ISSUER_REMEDY, SaslSource, SettingUsage};
+use crate::config::{SaslSource, SettingUsage};
 use highwater_core::health::{FindingKind, NodeFinding};
 use highwater_core::security::anonymous::HttpApi;
 use std::sync::atomic::Ordering;
@@ -31,15 +31,6 @@ impl NodeSecurity {
         let remedy = "The node's log names the cause. Remove it before you stop the node.";
         let is_failing = self.is_reload_failing.load(Ordering::Relaxed);
         is_failing.then(|| NodeFinding::new(self.view.id(), FindingKind::ReloadFailing, problem, remedy))
-    }
-
-    /// Returns a health finding for each port that accepts OAuth tokens of any issuer.
-    pub(crate) fn findings(&self) -> Vec<NodeFinding> {
-        let diagnostics = self.diagnostics.lock();
-        let Some(Diagnostics { usage, .. }) = &*diagnostics else { return Vec::new() };
-        let finding =
-            |problem| NodeFinding::new(self.view.id(), FindingKind::UnverifiedIssuer, problem, ISSUER_REMEDY);
-        usage.unverified_issuers(self.view.static_config()).map(finding).collect()
     }
 
     /// Explains why no client can authenticate at the HTTP port for records. Returns `None` if some client can.

@@ -4,6 +4,7 @@
 //! goes to standard error. SIGTERM, Ctrl-C and a terminal that is closed end it in order, with exit code 0.
 
 mod advice;
+mod data_access;
 mod disk_stall;
 mod ends;
 mod ephemeral;
@@ -26,7 +27,7 @@ use advice::StartFailure;
 use clap::{Args, ValueEnum};
 pub(super) use ends::ShutdownSignals;
 pub(super) use ephemeral::EphemeralDir;
-use highwater_broker::config::{HostPort, NodeConfig, PortKind};
+use highwater_broker::config::{HostPort, NodeConfig, PeerConfinement, PortKind};
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{NodeSetup, Platform};
 use highwater_broker::runtime::os;
@@ -140,7 +141,17 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
         // An ephemeral broker ignores the configured directories.
         given.data_dir = Some(std::env::temp_dir().join("highwater"));
     }
-    let config = settings::load(&given)?;
+    let mut config = settings::load(&given)?;
+    let confinement = config.confine_ports(&args.initial_controllers).map_err(CliError::usage)?;
+    if args.ephemeral {
+        // No restart finds the data again, so a sync would protect nothing.
+        config.fixed.entry("highwater.acks.durable".to_owned()).or_insert_with(|| "false".to_owned());
+    } else if os::is_in_memory(&config.data_dir) {
+        tracing::warn!(
+            dir = %config.data_dir.display(),
+            "the data directory is on tmpfs, so this node loses all its records when the machine restarts"
+        );
+    }
     if given.default_data_dir.is_some() {
         super::default_data_dir::check_writable(&config.data_dir)?;
     }
@@ -159,7 +170,15 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
         true => DataDir::Ephemeral(ephemeral_dir()?),
         false => DataDir::Persistent(config.data_dir.clone()),
     };
-    let ended = io.block_on(serve(args, &config, data_dir.path(), control.handle(), shutdown_signals, log));
+    let ended = io.block_on(serve(
+        args,
+        &config,
+        confinement,
+        data_dir.path(),
+        control.handle(),
+        shutdown_signals,
+        log,
+    ));
     // Limit the wait, because a task may be stuck, for example in a name lookup.
     io.shutdown_timeout(TASKS_END_MAX);
     control.shutdown_timeout(TASKS_END_MAX);
@@ -225,6 +244,7 @@ fn ephemeral_dir() -> Result<EphemeralDir, CliError> {
 async fn serve(
     args: &ServeArgs,
     config: &NodeConfig,
+    confinement: PeerConfinement,
     data_dir: &Path,
     control: &Handle,
     mut shutdown_signals: ShutdownSignals,
@@ -277,6 +297,8 @@ async fn serve(
             == founder::CallOutcome::NotCalledYet;
     let started = start_broker(setup, platform, store::opener(), open_registry);
     let mut broker = started.map_err(|error| CliError::new(StartFailure(error)))?;
+    // The directory is now known to be this node's, and not a mistyped path.
+    data_access::close_to_other_accounts(data_dir);
     if may_be_called {
         broker.node().yield_to_calling_cluster();
     }
@@ -317,6 +339,9 @@ async fn serve(
     ));
     admin.pages.running(broker.node(), broker.server(), peer_listener.local_addr());
     let serving = async {
+        if let Err(refusal) = confinement.check(broker.node()) {
+            return CliError::usage(refusal);
+        }
         ready::registered(broker.node()).await;
         if let Err(refusal) = store_check.confirm(broker.node()).await {
             return refusal;

@@ -178,8 +178,8 @@ pub trait Disk: Debug + Send + Sync {
     /// Creates a directory whose parent exists. Fails with `AlreadyExists` if the directory exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Like [`Self::create_dir`], for files with secrets. Only the owner and its group may enter the directory, provided
-    /// that the file system has permissions.
+    /// Like [`Self::create_dir`], but not even the owner's group may enter the directory, provided that the file system
+    /// has permissions.
     fn create_private_dir(&self, path: &Path) -> io::Result<()> {
         self.create_dir(path)
     }

@@ -13,7 +13,7 @@ use crate::runtime::os;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -50,6 +50,7 @@ impl DirLock for RealLock {}
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
+        options.mode(0o660);
         match mode {
             OpenMode::Read => options.read(true),
             OpenMode::Write => options.read(true).write(true),
@@ -77,11 +78,11 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        run_blocking(|| fs::create_dir(path))
+        run_blocking(|| fs::DirBuilder::new().mode(0o770).create(path))
     }
 
     fn create_private_dir(&self, path: &Path) -> io::Result<()> {
-        run_blocking(|| fs::DirBuilder::new().mode(0o770).create(path))
+        run_blocking(|| fs::DirBuilder::new().mode(0o700).create(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {

@@ -479,11 +479,8 @@ impl DataDir {
             config.spare_bytes = self.metadata_spare_bytes;
         }
         let dir = self.path.join(dir_name(topic, tp.partition));
-        // The metadata log contains secrets, such as the credentials with which mirrors log in to their sources.
         let disk = &self.context.disk;
-        let created =
-            if topic == METADATA_TOPIC { disk.create_private_dir(&dir) } else { disk.create_dir(&dir) };
-        let is_new = match created {
+        let is_new = match disk.create_dir(&dir) {
             Ok(()) => true,
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => false,
             Err(e) => return Err(LogError::io("create", &dir)(e)),
@@ -606,7 +603,7 @@ fn remove_unidentified_files(disk: &dyn Disk, dir: &Path, entries: &[DirEntry]) 
 
 /// Creates a directory and any missing parent directories.
 fn create_dirs(disk: &dyn Disk, path: &Path) -> Result<(), DataDirError> {
-    match disk.create_dir(path) {
+    match disk.create_private_dir(path) {
         Ok(()) => Ok(()),
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
             disk.list(path).map(|_| ()).map_err(io_error("read the data directory", path))
@@ -614,7 +611,7 @@ fn create_dirs(disk: &dyn Disk, path: &Path) -> Result<(), DataDirError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => match path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => {
                 create_dirs(disk, parent)?;
-                disk.create_dir(path).map_err(io_error("create the data directory", path))
+                disk.create_private_dir(path).map_err(io_error("create the data directory", path))
             }
             _ => Err(io_error("create the data directory", path)(e)),
         },

@@ -166,7 +166,9 @@ fn a_signed_token_authenticates_its_subject() {
         .set("authorizer.class.name=StandardAuthorizer")
         .set("super.users=User:ada");
     assert_contains(&serve.start_and_fail().1, &["no unsigned tokens"]);
-    let broker = serve.set(&format!("sasl.oauthbearer.jwks.endpoint.url=file://{FILES}/jwks.json")).start();
+    let serve = serve.set(&format!("sasl.oauthbearer.jwks.endpoint.url=file://{FILES}/jwks.json"));
+    assert_contains(&serve.start_and_fail().1, &["set sasl.oauthbearer.expected.issuer"]);
+    let broker = serve.set("sasl.oauthbearer.expected.issuer=us").start();
     let list = |file| {
         broker.command(&format!("acl list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=OAUTHBEARER -X sasl.oauthbearer.token.endpoint.url=file:../net-tcp/security/tests/files/{file}"))
     };
@@ -204,17 +206,50 @@ async fn a_first_user_is_added_once_and_loses_its_connections_when_it_is_removed
     let (busy, idle) = (connect(&broker, &eve).await.unwrap(), connect(&broker, &eve).await.unwrap());
     let request = MetadataRequest::default();
 
-    assert_contains(&as_user(&broker, "ada", "user add eve --replace"), &["eve"]);
-    busy.send(&request).await.expect("a password change closes no connection");
     assert_contains(&as_user(&broker, "ada", "user remove eve"), &["removed"]);
     busy.send(&request).await.unwrap_err();
     as_user(&broker, "ada", "user add eve");
     idle.send(&request).await.expect_err("a recreated user does not inherit connections");
-    broker.wait_for_log("the account with which \"User:eve\" has authenticated was removed");
+    broker.wait_for_log("the credential with which \"User:eve\" has authenticated was replaced or removed");
 
     as_user(&broker, "ada", "user remove eve");
     broker.stop_cleanly();
     connect(&serve.start(), &eve).await.expect_err("a restart does not restore the user");
+}
+
+#[tokio::test]
+async fn a_replaced_password_ends_its_connections_and_delegation_tokens() {
+    let broker = serve()
+        .set("delegation.token.secret.key=k")
+        .set("highwater.sasl.first.users=SCRAM-SHA-256=[name=eve,password=leaked]")
+        .start();
+    let eve = connect(&broker, &Login::Scram(Hash::Sha256, "eve".to_owned(), "leaked".into())).await.unwrap();
+    let (ada, bob) =
+        (connect(&broker, &plain("ada")).await.unwrap(), connect(&broker, &plain("bob")).await.unwrap());
+    let create_token = async |owner: &Connection| {
+        let token = owner.send(&CreateDelegationTokenRequest::default()).await.unwrap();
+        Login::DelegationToken(
+            Hash::Sha256,
+            token.token_id,
+            BASE64_STANDARD.encode(&token.hmac).as_str().into(),
+        )
+    };
+    let (token_of_eve, token_of_ada) = (create_token(&eve).await, create_token(&ada).await);
+    let delegate = connect(&broker, &token_of_eve).await.unwrap();
+    let request = MetadataRequest::default();
+
+    // The command's own connection must last until both of the user's credentials are set.
+    let as_eve = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=eve -X sasl.password=leaked";
+    assert_contains(&broker.command(&format!("user add eve --replace {as_eve}")), &["added user eve"]);
+    eve.send(&request).await.unwrap_err();
+    delegate.send(&request).await.unwrap_err();
+    connect(&broker, &token_of_eve).await.unwrap_err();
+    connect(&broker, &token_of_ada).await.expect("other users keep their tokens");
+
+    let jaas = "listener.name.sasl_plaintext.plain.sasl.jaas.config=M\trequired\tuser_ada=a\tuser_bob=new;";
+    as_user(&broker, "ada", &format!("config set --broker 1 {jaas}"));
+    bob.send(&request).await.unwrap_err();
+    ada.send(&request).await.expect("other users keep their connections");
 }
 
 #[tokio::test]

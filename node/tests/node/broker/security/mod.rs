@@ -1,6 +1,7 @@
 //! Brokers with TLS, SASL and ACLs.
 
 mod commands;
+mod file_modes;
 mod init_addresses;
 mod logins;
 mod nodes;

@@ -180,3 +180,24 @@ fn a_node_with_acls_serves_no_http_while_its_metadata_is_stale() {
         }
     }
 }
+
+#[test]
+fn a_node_closes_its_peer_port_while_it_is_alone_and_demands_a_choice_once_it_is_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let [peer] = stable_addresses();
+    let first = || Serve::at(dir.path()).args(["--peer-listen", &peer]);
+    let secured =
+        || first().listen("SASL_PLAINTEXT://127.0.0.1:0").set("sasl.enabled.mechanisms=SCRAM-SHA-512");
+    let alone = secured().start();
+    assert!(!accepts_unauthenticated(&alone));
+    alone.stop_cleanly();
+
+    let open = first().start();
+    let _second = Serve::ephemeral()
+        .args(["--node-id", "2", "--initial-controllers", &format!("1@{peer}")])
+        .set("process.roles=broker")
+        .start();
+    open.stop_cleanly();
+    assert_contains(&secured().start_and_fail().1, &["anyone could join the cluster through the peer port"]);
+    assert!(accepts_unauthenticated(&secured().set("highwater.peer.login=none").start()));
+}

@@ -194,16 +194,16 @@ fn shadowed_and_misplaced_settings_are_reported() {
 }
 
 #[test]
-fn a_missing_issuer_causes_a_warning_unless_the_operator_opts_out() {
+fn a_missing_issuer_is_refused_unless_the_operator_opts_out() {
     for (listener, kind) in
         [("a", "map=A:SASL_SSL"), ("http", "%listener=127.0.0.1:0 @sasl.enabled.mechanisms=OAUTHBEARER")]
     {
-        let has_warning = |setting: &str| {
-            let config = load(listener, &format!("{kind} {setting}"), &[]).unwrap();
-            config.warnings.iter().any(|warning| warning.contains("tokens of any issuer"))
+        let is_refused = |setting: &str| {
+            let mut config = load(listener, &format!("{kind} {setting}"), &[]).unwrap();
+            config.confine_ports(&[]).is_err_and(|error| error.to_string().contains("tokens of any issuer"))
         };
-        assert!(has_warning("sasl.oauthbearer.expected.issuer="));
-        assert!(!has_warning("@oauthbearer.sasl.oauthbearer.expected.issuer=us"));
-        assert!(!has_warning("sasl.oauthbearer.allow.unverified.issuer=true"));
+        assert!(is_refused("sasl.oauthbearer.expected.issuer="));
+        assert!(!is_refused("@oauthbearer.sasl.oauthbearer.expected.issuer=us"));
+        assert!(!is_refused("sasl.oauthbearer.allow.unverified.issuer=true"));
     }
 }

@@ -79,6 +79,7 @@ fn open_ports_close_when_a_secured_broker_joins() {
         .set("process.roles=broker")
         .set("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT")
         .set("sasl.enabled.mechanisms=SCRAM-SHA-512")
+        .set("highwater.peer.login=none")
         .start();
     open.wait_for_log("the HTTP port refuses anonymous callers, because broker 2 requires authentication");
     assert_eq!(next_value(&mut events), Err(500), "the error code of status 503 is 500xx");

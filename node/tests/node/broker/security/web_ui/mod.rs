@@ -28,6 +28,7 @@ fn serve() -> Serve {
         .set("authorizer.class.name=StandardAuthorizer")
         .set("super.users=User:root")
         .set("highwater.admin.password=-pw")
+        .set("highwater.peer.login=none")
         .set("offsets.topic.num.partitions=1")
         .set("transaction.state.log.num.partitions=1")
         .set("group.initial.rebalance.delay.ms=0")
