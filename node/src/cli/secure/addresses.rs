@@ -9,6 +9,8 @@ use std::net::IpAddr;
 
 /// A node's peer port is its client port plus this offset.
 const PEER_PORT_OFFSET: u16 = 100;
+/// If the client port requires certificates, users with passwords connect to that port plus this offset.
+const PASSWORD_PORT_OFFSET: u16 = 200;
 const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// An additional host name or IP address for one node's certificate.
@@ -62,13 +64,16 @@ fn is_host_name(host: &str) -> bool {
     host.split('.').all(is_label) && host.contains(|c: char| c.is_ascii_alphabetic())
 }
 
-pub(super) fn is_loopback(address: &HostPort) -> bool {
-    LOOPBACK_HOSTS.contains(&address.host.as_str())
+/// Returns the names that a certificate needs for clients that connect to `address`, and for the web UI, which listens
+/// on loopback by default.
+pub(super) fn client_hosts(address: &HostPort) -> Vec<String> {
+    let others = LOOPBACK_HOSTS.into_iter().filter(|host| *host != address.host);
+    [address.host.as_str()].into_iter().chain(others).map(str::to_owned).collect()
 }
 
-/// Returns the names that a certificate needs for clients that connect to `address`.
-pub(super) fn client_hosts(address: &HostPort) -> Vec<String> {
-    if is_loopback(address) { LOOPBACK_HOSTS.map(str::to_owned).to_vec() } else { vec![address.host.clone()] }
+/// Returns the address for users with passwords on a node whose client port requires certificates.
+pub(super) fn password_address(client: &HostPort) -> HostPort {
+    HostPort { host: client.host.clone(), port: client.port.saturating_add(PASSWORD_PORT_OFFSET) }
 }
 
 pub(super) fn peer_address(client: &HostPort) -> HostPort {
@@ -76,14 +81,14 @@ pub(super) fn peer_address(client: &HostPort) -> HostPort {
 }
 
 /// Fails if two listeners in the generated settings would need the same port on one machine.
-pub(super) fn check_ports(nodes: &[HostPort]) -> Result<(), CliError> {
-    if nodes.len() == 1 {
-        // The settings of a single node have no peer listener.
-        return Ok(());
-    }
+pub(super) fn check_ports(nodes: &[HostPort], has_mutual_tls: bool) -> Result<(), CliError> {
     let mut listeners: Vec<(HostPort, String)> = Vec::new();
     for (id, client) in (1..).zip(nodes) {
-        for (address, kind) in [(client.clone(), "client"), (peer_address(client), "peer")] {
+        let mut addresses = vec![(client.clone(), "client")];
+        // The settings of a single node have no peer listener.
+        addresses.extend((nodes.len() > 1).then(|| (peer_address(client), "peer")));
+        addresses.extend(has_mutual_tls.then(|| (password_address(client), "password")));
+        for (address, kind) in addresses {
             let purpose = format!("the {kind} port of node {id}");
             if let Some((_, other)) = listeners.iter().find(|(other, _)| is_same_socket(other, &address)) {
                 return Err(CliError::usage(format!(
@@ -99,6 +104,6 @@ pub(super) fn check_ports(nodes: &[HostPort]) -> Result<(), CliError> {
 
 fn is_same_socket(first: &HostPort, second: &HostPort) -> bool {
     let is_same_machine =
-        first.host.eq_ignore_ascii_case(&second.host) || (is_loopback(first) && is_loopback(second));
+        first.host.eq_ignore_ascii_case(&second.host) || (first.is_loopback() && second.is_loopback());
     is_same_machine && first.port == second.port
 }

@@ -3,7 +3,7 @@
 mod addresses;
 pub(super) mod files;
 
-use addresses::{AltName, is_loopback, peer_address};
+use addresses::{AltName, password_address, peer_address};
 use clap::{Args, Subcommand};
 use files::{Folder, Identity, lines};
 use highwater_broker::config::{CLIENT_PORT, HostPort};
@@ -43,7 +43,7 @@ pub(super) enum SecureCommand {
   highwater secure init --node kafka1,kafka2,kafka3 --alt-name 1=10.0.0.1,2=10.0.0.2,3=10.0.0.3
       adds IP addresses to the certificates, for nodes that connect to each other by IP address
   highwater secure init --client billing
-      also generates a certificate for the principal User:CN=billing
+      lets the principal User:CN=billing log in with a certificate; passwords then work at port 9292
   sudo highwater secure init /etc/highwater/secure --owner highwater
       makes `highwater`, the account of the systemd service, the owner of the nodes' files
 
@@ -59,7 +59,8 @@ pub(super) struct InitArgs {
     /// Add a host name or IP address to the certificate of the Nth node in --node; may be repeated
     #[arg(long = "alt-name", value_name = "N=HOST", value_delimiter = ',')]
     alt_names: Vec<String>,
-    /// Generate a certificate for this client; may be repeated
+    /// Generate a certificate for this client; may be repeated. In new settings files, the client port then requires a
+    /// certificate, and users with passwords connect to the port that is 200 higher
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
     /// The system account that will own the nodes' files, such as the account that runs the systemd service. To use
@@ -71,6 +72,17 @@ pub(super) struct InitArgs {
     days: u32,
     #[command(flatten)]
     dry_run: DryRunArgs,
+}
+
+impl InitArgs {
+    const fn has_mutual_tls(&self) -> bool {
+        !self.clients.is_empty()
+    }
+
+    /// Returns the address at which the node with the client address `node` accepts passwords.
+    fn sasl_address(&self, node: &HostPort) -> HostPort {
+        if self.has_mutual_tls() { password_address(node) } else { node.clone() }
+    }
 }
 
 fn parse_node(text: &str) -> Result<HostPort, CliError> {
@@ -106,7 +118,7 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
     }
     // Existing settings may have been edited, and must not prevent the renewal of a certificate.
     if (1..=args.nodes.len()).any(|id| !args.dir.join(format!("node-{id}.properties")).exists()) {
-        addresses::check_ports(&args.nodes)?;
+        addresses::check_ports(&args.nodes, args.has_mutual_tls())?;
     }
     let owner = args.owner.as_deref().map(files::user_id).transpose()?;
     let mode = args.dry_run.mode();
@@ -151,26 +163,31 @@ fn populate(args: &InitArgs, mode: ChangeMode) -> Result<Folder, CliError> {
             hosts.push(alt_name.host.clone());
         }
         folder.keep(&file, &format!("key and certificate of node {id}"), &issue(NODE_NAME, &hosts)?)?;
-        let settings = node_settings(&folder, id, &args.nodes, password.trim());
+        let settings = node_settings(&folder, id, args, password.trim());
         folder.keep(&format!("node-{id}.properties"), &format!("settings of node {id}"), &settings)?;
     }
-    let bootstrap = Vec::from_iter(args.nodes.iter().map(HostPort::to_string)).join(",");
-    let common = [
-        ("bootstrap.servers", bootstrap),
-        ("security.protocol", "SSL".to_owned()),
-        ("ssl.ca.location", folder.path("ca.pem")),
-    ];
-    let common = ConfigMap::from(common.map(|(name, value)| (name.to_owned(), value)));
-    for (name, purpose, text) in
-        files::of_client(ADMIN, &common, Identity::Password(Mechanism::Plain, password.trim()))
-    {
+    let authority_path = folder.path("ca.pem");
+    let template = |nodes: &[HostPort]| {
+        let settings = [
+            ("bootstrap.servers", Vec::from_iter(nodes.iter().map(HostPort::to_string)).join(",")),
+            ("security.protocol", "SSL".to_owned()),
+            ("ssl.ca.location", authority_path.clone()),
+        ];
+        ConfigMap::from(settings.map(|(name, value)| (name.to_owned(), value)))
+    };
+    let sasl_addresses = Vec::from_iter(args.nodes.iter().map(|node| args.sasl_address(node)));
+    for (name, purpose, text) in files::of_client(
+        ADMIN,
+        &template(&sasl_addresses),
+        Identity::Password(Mechanism::Plain, password.trim()),
+    ) {
         folder.keep(&name, &purpose, &text)?;
     }
     for client in &args.clients {
         let (name, file) = (format!("client-{client}"), format!("client-{}.pem", files::stem(client)));
         folder.keep(&file, &format!("key and certificate of User:CN={client}"), &issue(client, &[])?)?;
         for (name, purpose, text) in
-            files::of_client(&name, &common, Identity::Certificate(&folder.path(&file)))
+            files::of_client(&name, &template(&args.nodes), Identity::Certificate(&folder.path(&file)))
         {
             folder.keep(&name, &purpose, &text)?;
         }
@@ -194,12 +211,17 @@ fn authority(folder: &mut Folder) -> Result<CertificateAuthority, CliError> {
     })
 }
 
-fn node_settings(folder: &Folder, id: usize, nodes: &[HostPort], password: &str) -> String {
+fn node_settings(folder: &Folder, id: usize, args: &InitArgs, password: &str) -> String {
+    let nodes = &args.nodes;
     let at = &nodes[id - 1];
-    let bound = |at: &HostPort| if is_loopback(at) { at.to_string() } else { format!(":{}", at.port) };
+    let bound = |at: &HostPort| if at.is_loopback() { at.to_string() } else { format!(":{}", at.port) };
+    let listeners = |format: &dyn Fn(&HostPort) -> String| {
+        let sasl = format!("SASL_SSL://{}", format(&args.sasl_address(at)));
+        if args.has_mutual_tls() { format!("{sasl},SSL://{}", format(at)) } else { sasl }
+    };
     let mut settings = lines(&[
-        ("listeners", &format!("SASL_SSL://{}", bound(at))),
-        ("advertised.listeners", &format!("SASL_SSL://{at}")),
+        ("listeners", &listeners(&bound)),
+        ("advertised.listeners", &listeners(&HostPort::to_string)),
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", &folder.path(&format!("node-{id}.pem"))),
         ("ssl.truststore.type", "PEM"),
@@ -213,7 +235,13 @@ fn node_settings(folder: &Folder, id: usize, nodes: &[HostPort], password: &str)
         ("super.users", &format!("User:{ADMIN}")),
         ("highwater.peer.tls", "required"),
         ("highwater.admin.password", password),
+        ("highwater.admin.tls", "true"),
+        ("highwater.schemas.tls", "true"),
+        ("highwater.http.tls", "true"),
     ]);
+    if args.has_mutual_tls() {
+        settings += &lines(&[("listener.name.ssl.ssl.client.auth", "required")]);
+    }
     if nodes.len() > 1 {
         let voters = Vec::from_iter((1..).zip(nodes).map(|(id, at)| format!("{id}@{}", peer_address(at))));
         settings += &lines(&[
@@ -241,10 +269,11 @@ fn human(folder: &Folder, args: &InitArgs) -> String {
             folder.dir.display()
         ),
     };
-    let mutual_tls = if args.clients.is_empty() {
-        ""
+    let has_kept_settings = folder.files.iter().any(|file| file.name == "node-1.properties" && !file.is_new);
+    let mutual_tls = if args.has_mutual_tls() && has_kept_settings {
+        "The nodes keep their settings. If they have no SSL listener, follow \"Turn on mTLS\" in docs/security.md.\n"
     } else {
-        "These steps are for passwords. Client certificates need mTLS: follow \"Turn on mTLS\" in docs/security.md instead.\n"
+        ""
     };
     format!(
         "{}\n{start}\nThen add a user:\n  export HIGHWATER_COMMAND_CONFIG={dir}/{ADMIN}.properties\n  highwater user add ada --save {dir}\n{mutual_tls}",

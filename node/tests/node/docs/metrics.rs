@@ -204,6 +204,7 @@ fn scrape() -> String {
     let settings = dir.join("node-1.properties").display().to_string();
     let broker = Serve::at(&dir.join("data"))
         .args([&settings, "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0", "--http", "127.0.0.1:0"])
+        .set("highwater.admin.tls=false")
         .set("highwater.http.tls=false")
         .set("group.initial.rebalance.delay.ms=0")
         .set("highwater.scrub.initial.delay.ms=0")

@@ -29,12 +29,12 @@ fn failed_export(dir: &Path, broker: &Broker) -> String {
     String::from_utf8_lossy(&export.stderr).into_owned()
 }
 
-/// Configures a broker with `highwater secure init`, and enables TLS for its registry.
+/// Configures a broker with `highwater secure init`, and opens its registry.
 fn secured(dir: &Path) -> Serve {
     run(dir, "secure init . --client billing");
     let settings = dir.join("node-1.properties");
     let serve = Serve::at(&dir.join("data")).args([settings.to_str().unwrap(), "--schemas", "127.0.0.1:0"]);
-    serve.set("highwater.schemas.tls=true").set("connection.failed.authentication.delay.ms=1")
+    serve.set("connection.failed.authentication.delay.ms=1")
 }
 
 fn dial(dir: &Path, user: &str) -> SecureDial {
@@ -170,6 +170,7 @@ async fn the_registry_accepts_the_listeners_tokens_and_plain_passwords() {
         .set("listener.name.SASL_PLAINTEXT.plain.sasl.jaas.config=Module required user_bob=b;")
         .set(&format!("sasl.oauthbearer.jwks.endpoint.url=file://{FILES}/jwks.json"))
         .set("sasl.oauthbearer.expected.audience=kafka")
+        .set("sasl.oauthbearer.expected.issuer=us")
         .set("authorizer.class.name=StandardAuthorizer")
         .set("super.users=User:ada")
         .start();

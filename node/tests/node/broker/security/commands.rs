@@ -22,11 +22,9 @@ fn run(dir: &TempDir, command_line: &str) -> String {
 }
 
 fn serve(dir: &TempDir, data: &str) -> Serve {
-    Serve::at(&dir.path().join(data)).args([
-        dir.path().join("node-1.properties").to_str().unwrap(),
-        "--admin",
-        "127.0.0.1:0",
-    ])
+    Serve::at(&dir.path().join(data))
+        .args([dir.path().join("node-1.properties").to_str().unwrap(), "--admin", "127.0.0.1:0"])
+        .set("highwater.admin.tls=false")
 }
 
 impl SecuredBroker {
@@ -46,6 +44,25 @@ impl SecuredBroker {
         );
         assert_contains(&out, expected);
         out
+    }
+}
+
+#[test]
+fn the_generated_settings_secure_every_port_without_edits() {
+    let dir = tempfile::tempdir().unwrap();
+    run(&dir, "secure init . --client billing");
+    let explained =
+        run(&dir, "config explain --config node-1.properties --http :8082 --schemas :8081 --json");
+    let explained: Value = serde_json::from_str(&explained).expect(&explained);
+    let ports = explained["doors"].as_array().unwrap();
+    assert_eq!(ports.len(), 7, "{ports:?}");
+    assert!(ports.iter().all(|port| port["has_tls"] == true && port["is_open"] == false), "{ports:?}");
+    assert_eq!(explained["warnings"], Value::Array(Vec::new()));
+    for (client, listener) in [("admin", "listener SASL_SSL"), ("client-billing", "listener SSL")] {
+        let port = ports.iter().find(|port| port["port"] == listener).unwrap();
+        let settings = std::fs::read_to_string(dir.path().join(format!("{client}.properties"))).unwrap();
+        assert_contains(&settings, &[&format!("bootstrap.servers={}\n", port["address"].as_str().unwrap())]);
+        assert!(!port["who"].as_str().unwrap().contains("unauthenticated"));
     }
 }
 
@@ -180,8 +197,11 @@ fn a_certificate_maps_to_a_principal_and_is_renewed_without_a_restart() {
     std::fs::write(file("node-1.pem"), "half a file").unwrap();
     secured.broker.wait_for_log("listener SSL keeps its old certificates");
     secured.run("client-billing", "acl list", &["no rules"]);
-    run(&secured.dir, "secure init elsewhere --node elsewhere.invalid");
-    std::fs::rename(file("elsewhere/node-1.pem"), file("node-1.pem")).unwrap();
+    let [certificate, key] = ["ca.pem", "ca.key"].map(|name| std::fs::read_to_string(file(name)).unwrap());
+    let validity = SystemTime::now() - Duration::from_secs(60)..SystemTime::now() + Duration::from_secs(3600);
+    let authority = CertificateAuthority::open(&certificate, &key).unwrap();
+    let elsewhere = authority.issue("highwater-node", &["elsewhere.invalid".to_owned()], validity).unwrap();
+    std::fs::write(file("node-1.pem"), elsewhere).unwrap();
     secured.broker.wait_for_log("the new certificate is not valid for the advertised host");
     secured.run("client-billing", "cluster nodes", &["it cannot reload its certificates"]);
 

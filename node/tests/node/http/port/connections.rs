@@ -117,6 +117,7 @@ async fn a_client_with_a_certificate_writes_and_streams_over_tls() {
         "--http",
         "127.0.0.1:0",
     ]);
+    let serve = serve.set("highwater.http.tls=false");
     serve.start().wait_for_log("the HTTP port takes passwords and tokens without TLS");
     let broker = serve
         .set("highwater.http.tls=true")
