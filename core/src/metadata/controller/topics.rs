@@ -2,7 +2,8 @@
 
 use super::{ApiError, Controller, Plan, PlanContext, duplicates, internal_topics, tiering_settings};
 use crate::config::{
-    BROKER, BrokerConfig, ConfigLayers, ConfigMap, ConfigSource, SettingDefinition, TOPIC, validate_topic,
+    BROKER, BrokerConfig, ConfigLayers, ConfigMap, ConfigSource, MIN_INSYNC_REPLICAS, SettingDefinition,
+    TOPIC, effective_min_isr, validate_topic,
 };
 use crate::ids::{BrokerId, TopicId};
 use crate::metadata::features::{FORMAT_DEFAULT_FACTORS, FORMAT_FEATURE};
@@ -483,9 +484,14 @@ fn new_topic_result(
     topic: &CreatableTopic,
     id: TopicId,
     partitions: &[PartitionState],
-    configs: Vec<CreatableTopicConfigs>,
+    mut configs: Vec<CreatableTopicConfigs>,
 ) -> CreatableTopicResult {
     let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
+    if let Some(min_isr) = configs.iter_mut().find(|config| config.name == MIN_INSYNC_REPLICAS)
+        && min_isr.config_source == ConfigSource::Default as i8
+    {
+        min_isr.value = Some(effective_min_isr(None, replicas).to_string());
+    }
     CreatableTopicResult {
         name: topic.name.clone(),
         topic_id: Uuid(id.0),

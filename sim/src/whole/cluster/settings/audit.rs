@@ -2,7 +2,7 @@
 //! the values that apply, and a node warns about exactly those values of its file that do not.
 
 use super::super::SimCluster;
-use super::catalog::{ModelledSetting, SETTINGS};
+use super::catalog::{MIN_ISR, MIN_ISR_UNSET, ModelledSetting, SETTINGS};
 use super::model::{NodeModel, ProcessFiles};
 use super::oracle::find_wrong_value;
 use crate::shared::rng::Rng;
@@ -40,7 +40,7 @@ impl SimCluster {
                 let topic = model.image.topic(TOPIC)?.id;
                 find_wrong_value(node, model).or_else(|| find_wrong_warning(node, model, files)).or_else(
                     || {
-                        find_wrong_report("DescribeConfigs", &described, |setting| {
+                        find_wrong_report("DescribeConfigs", &described, self.min_isr(), |setting| {
                             model.topic_value(setting, topic)
                         })
                     },
@@ -53,7 +53,7 @@ impl SimCluster {
             |index: &usize| self.machines[*index].node().is_some_and(|node| node.controller().is_active());
         let Some(controller) = (0..self.len()).find(is_controller) else { return Some(()) };
         self.audit_node(controller, |_, model, _| {
-            find_wrong_report("CreateTopics", &previewed, |setting| model.broker_value(setting))
+            find_wrong_report("CreateTopics", &previewed, 1, |setting| model.broker_value(setting))
         })
     }
 
@@ -82,12 +82,16 @@ impl SimCluster {
 fn find_wrong_report(
     request: &str,
     reported: &ReportedSettings,
+    default_min_isr: usize,
     expected_value: impl Fn(&ModelledSetting) -> i64,
 ) -> Option<String> {
     SETTINGS.iter().find_map(|setting| {
         let name = setting.topic_name?;
         let text = reported.get(name);
-        let expected = expected_value(setting);
+        let expected = match expected_value(setting) {
+            MIN_ISR_UNSET if name == MIN_ISR => default_min_isr as i64,
+            expected => expected,
+        };
         (text.map(|text| setting.parse(text)) != Some(expected))
             .then(|| format!("{request} reports {name}={text:?}, but {expected} applies"))
     })

@@ -24,6 +24,8 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
+/// The model's number for a `min.insync.replicas` that nobody has set.
+pub(super) const MIN_ISR_UNSET: i64 = 0;
 pub(super) const BACKUP: &str = "highwater.tiering.backup";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
@@ -35,6 +37,8 @@ pub(super) type FileEntry = (&'static str, &'static str);
 enum ValueKind {
     /// A larger number is safer. A negative number means unlimited.
     Number,
+    /// Like `Number`, but [`MIN_ISR_UNSET`] lies between 1 and 2.
+    MinIsr,
     SafeIfTrue,
     SafeIfFalse,
     /// A set of cleanup policies. Only those in both sets are safe.
@@ -71,11 +75,14 @@ pub(super) struct ModelledSetting {
 pub(super) const SETTINGS: &[ModelledSetting] = &[
     ModelledSetting {
         topic_name: Some(MIN_ISR),
+        kind: ValueKind::MinIsr,
         weaker: &[(MIN_ISR, "1")],
         ..number(
             MIN_ISR,
-            1,
-            Observer::Partition(|partition| of_replica(partition, |used| used.min_isr.unwrap_or(1) as i64)),
+            MIN_ISR_UNSET,
+            Observer::Partition(|partition| {
+                of_replica(partition, |used| used.min_isr.map_or(MIN_ISR_UNSET, |count| count as i64))
+            }),
         )
     },
     ModelledSetting {
@@ -227,10 +234,13 @@ impl ModelledSetting {
     /// Converts a valid value to the model's number.
     pub(super) fn parse(&self, text: &str) -> i64 {
         match self.kind {
-            ValueKind::Number => match text.trim().parse().expect("the value was validated") {
-                ..0 => UNLIMITED,
-                number => number,
-            },
+            ValueKind::MinIsr if text == "unset" => MIN_ISR_UNSET,
+            ValueKind::Number | ValueKind::MinIsr => {
+                match text.trim().parse().expect("the value was validated") {
+                    ..0 => UNLIMITED,
+                    number => number,
+                }
+            }
             ValueKind::SafeIfTrue | ValueKind::SafeIfFalse => text.trim().eq_ignore_ascii_case("true").into(),
             ValueKind::CleanupPolicy => {
                 DELETE * i64::from(text.contains("delete")) + COMPACT * i64::from(text.contains("compact"))
@@ -241,7 +251,8 @@ impl ModelledSetting {
     /// Returns the value that applies if two nodes have these values.
     pub(super) fn safer_of(&self, first: i64, second: i64) -> i64 {
         match self.kind {
-            ValueKind::Number | ValueKind::SafeIfTrue => first.max(second),
+            ValueKind::MinIsr if first.max(second) == 1 => first.min(second),
+            ValueKind::Number | ValueKind::MinIsr | ValueKind::SafeIfTrue => first.max(second),
             ValueKind::SafeIfFalse | ValueKind::CleanupPolicy => first & second,
         }
     }

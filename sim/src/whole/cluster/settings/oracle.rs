@@ -3,7 +3,7 @@
 //! it also detects a wrong value that applies only briefly.
 
 use super::super::SimCluster;
-use super::catalog::{MIN_ISR, ModelledSetting, Observer, SETTINGS};
+use super::catalog::{MIN_ISR, MIN_ISR_UNSET, ModelledSetting, Observer, SETTINGS};
 use super::model::{NodeModel, ProcessFiles, ProcessId};
 use super::upgrade;
 use crate::whole::client::SimWorld;
@@ -108,7 +108,11 @@ fn find_missing_elr_member(earlier: &NodeModel<'_>, current: &NodeModel<'_>) -> 
             let id = TopicPartition { topic_id: topic.id, partition: *index };
             let before = earlier.image.partition(id).filter(|before| is_single_clean_change(before, after));
             let Some(before) = before else { continue };
-            let min_isr = current.topic_value(setting, topic.id).min(earlier.topic_value(setting, topic.id));
+            let min_isr_in = |model: &NodeModel<'_>| match model.topic_value(setting, topic.id) {
+                MIN_ISR_UNSET => 1 + i64::from(after.original_replicas().len() >= 3),
+                configured => configured,
+            };
+            let min_isr = min_isr_in(current).min(min_isr_in(earlier));
             if after.isr.len() >= after.original_replicas().len().min(min_isr as usize) {
                 continue;
             }
