@@ -111,11 +111,11 @@ mod tests {
             assert_eq!(names.len(), count);
         }
         // The sums count Apache Kafka 4.4's settings, Highwater's own settings, and those of Aiven's tiered
-        // storage plug-in.
+        // storage plug-in. The last broker setting is Kafka 3's `zookeeper.connect`.
         assert_eq!(TOPIC.definitions().count(), 37 + 1);
-        assert_eq!(GROUP.definitions().count(), 24 + 4);
+        assert_eq!(GROUP.definitions().count(), 27 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 379 + 86 + 8);
+        assert_eq!(BROKER.definitions().count(), 382 + 86 + 8 + 1);
     }
 
     #[test]

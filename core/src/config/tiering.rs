@@ -168,7 +168,7 @@ impl TieringConfig {
                  highwater.tiering.secret.access.key"
             )));
         }
-        if aiven_url(reader).is_some() && reader.boolean("rsm.config.encryption.enabled") {
+        if reader.boolean("rsm.config.encryption.enabled") {
             return Err(InvalidSettingValue(
                 "rsm.config.encryption.enabled=true: this broker does not encrypt what it uploads. Turn on the \
                  bucket's own encryption, and remove this setting"
@@ -279,6 +279,8 @@ mod tests {
         let encrypted = [AIVEN[0], AIVEN[1], ("rsm.config.encryption.enabled", "true")];
         assert!(with_static_config(&encrypted, BrokerConfig::validate).is_err());
         assert_eq!(with_static_config(&encrypted[1..], BrokerConfig::validate), Ok(()));
+        let own_url = [("highwater.tiering.url", "s3://bucket"), encrypted[2]];
+        assert!(with_static_config(&own_url, BrokerConfig::validate).is_err());
     }
 
     #[test]

@@ -49,9 +49,8 @@ impl SettingDefinition {
             SettingType::String | SettingType::Class | SettingType::Password => self.check_text(text)?,
         }
         if self.class == SupportLevel::Refused && !self.is_default(text) {
-            return Err(
-                self.invalid(text, "this release does not support it, and to ignore it would be unsafe")
-            );
+            let reason = "this release does not support it, and to ignore it would be unsafe";
+            return Err(self.invalid(text, &format!("{reason}. {}", self.doc)));
         }
         Ok(())
     }

@@ -148,7 +148,8 @@ definitions! {
         "Maximum bytes per second that this broker sends to followers that are catching up. The limit \
          applies to the replicas listed in the topic setting leader.replication.throttled.replicas.";
     "metadata.log.dir", String, None, ValidValues::Any, High, ReadOnly, Accepted,
-        "Directory in which Kafka keeps its metadata log. In Highwater, the log is in the data directory.";
+        "Directory in which Kafka keeps its metadata log. In Highwater, the log is in the data directory, so \
+         a node refuses to start if this directory is outside of log.dirs.";
     "metadata.log.max.record.bytes.between.snapshots", Long, Some("20971520"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Bytes of new metadata records after which a node writes a snapshot of all metadata. At startup \
@@ -219,4 +220,8 @@ definitions! {
     "replication.quota.window.size.seconds", Int, Some("1"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Length in seconds of each time window over which throttled replication is measured. See also \
          replication.quota.window.num.";
+    "zookeeper.connect", String, None, ValidValues::Any, High, ReadOnly, Accepted,
+        "ZooKeeper servers through which the brokers of Kafka 3 and earlier find each other. Highwater's nodes \
+         need controller.quorum.voters instead. Without it, a new node refuses to start, unless its id is set \
+         to 1 and offsets.topic.replication.factor to 1, as in the files for a single broker.";
 }

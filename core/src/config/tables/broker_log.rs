@@ -20,8 +20,9 @@ definitions! {
     "compression.zstd.level", Int, Some("3"), ValidValues::Between(-131072, 22), Medium, ClusterWide, Implemented,
         "Compression level that the broker uses when compression.type is 'zstd'. Higher levels compress \
          better but are slower. Negative levels are the fastest.";
-    "cordoned.log.dirs", List, Some(""), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Data directories in which Kafka places no new replicas.";
+    "cordoned.log.dirs", List, Some(""), ValidValues::Any, Medium, PerBroker, Refused,
+        "Data directories in which Kafka places no new replicas. To empty a Highwater broker and keep it \
+         empty, run `highwater cluster decommission`.";
     "delete.records.purgatory.purge.interval.requests", Int, Some("1"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of DeleteRecords requests after which Kafka cleans up its list of delayed requests.";

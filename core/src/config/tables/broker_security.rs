@@ -239,8 +239,9 @@ definitions! {
          rule applies.";
     "ssl.protocol", String, Some("TLSv1.3"), ValidValues::Any, Medium, PerBroker, Accepted,
         "TLS version with which Kafka sets up its connections.";
-    "ssl.provider", String, None, ValidValues::Any, Medium, PerBroker, Accepted,
-        "Java security provider for TLS.";
+    "ssl.provider", String, None, ValidValues::Any, Medium, PerBroker, Refused,
+        "Java security provider for TLS, such as one that is certified for FIPS. Highwater runs no Java \
+         plug-ins.";
     "ssl.secure.random.implementation", String, None, ValidValues::Any, Low, PerBroker, Accepted,
         "Java's source of random numbers for TLS.";
     "ssl.trustmanager.algorithm", String, Some("PKIX"), ValidValues::Any, Medium, PerBroker, Accepted,

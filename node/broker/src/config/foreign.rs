@@ -1,8 +1,36 @@
 //! Recognizes configuration files that are meant for another broker or tool. Users sometimes pass such a file
 //! to `serve`, and a broker that then started with its defaults would store its data in the wrong directory.
+//!
+//! Also recognizes the settings of a Kafka cluster with ZooKeeper, whose brokers would not find each other.
 
-use super::toml_file;
+use super::{NodeConfig, toml_file};
 use std::path::Path;
+
+impl NodeConfig {
+    /// Checks that a new node does not rely on ZooKeeper to find its cluster, because each such node would found
+    /// a cluster of its own.
+    ///
+    /// The usual settings of a single broker pass: the explicit id 1, which at most one broker of a cluster can
+    /// have, and one replica for the offsets topic.
+    pub fn check_needs_no_zookeeper(&self) -> Result<(), String> {
+        let has_value = |name: &str, value: &str| {
+            self.origins.contains_key(name) && self.fixed.get(name).is_some_and(|text| text == value)
+        };
+        let is_single = (has_value("broker.id", "1") || has_value("node.id", "1"))
+            && has_value("offsets.topic.replication.factor", "1");
+        let knows_controllers = !self.voters.is_empty() || !self.bootstrap_servers.is_empty();
+        match self.origins.get(ZOOKEEPER) {
+            Some(origin) if !is_single && !knows_controllers && !has_value(ZOOKEEPER, "") => Err(format!(
+                "{origin}: Highwater does not use ZooKeeper, so each broker would become a cluster of its own. Remove \
+                 {ZOOKEEPER}. If there are several brokers, give each the same controller.quorum.voters=ID@HOST:PORT,... \
+                 with the ports of highwater.peer.listener (9192 in the container image)"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+const ZOOKEEPER: &str = "zookeeper.connect";
 
 /// Describes what kind of file `text` is (YAML, a client's settings and so on), with advice, for the error
 /// about a configuration file without broker settings. Returns `None` if the kind is not recognized.
@@ -102,6 +130,40 @@ mod tests {
         let error = rejection_message("num.partition=2\nretention.ms=5\n", "f");
         assert!(error.contains("f:1") && error.contains("did you mean num.partitions?"), "{error}");
         assert!(error.contains("f:2: retention.ms is a setting of topics"), "{error}");
+    }
+
+    #[test]
+    fn only_a_single_broker_or_one_with_known_controllers_may_name_zookeeper() {
+        let single = "offsets.topic.replication.factor=1";
+        for (settings, is_allowed) in [
+            (format!("broker.id=1\n{single}"), true),
+            (format!("broker.id=2\n{single}"), false),
+            (single.to_owned(), false),
+            ("broker.id=1".to_owned(), false),
+            ("broker.id=2\ncontroller.quorum.voters=1@a:9192,2@b:9192".to_owned(), true),
+            ("broker.id=2\ncontroller.quorum.bootstrap.servers=a:9192".to_owned(), true),
+            ("broker.id=2\nzookeeper.connect=".to_owned(), true),
+        ] {
+            let text = format!("zookeeper.connect=zookeeper:2181\n{settings}");
+            let config = ConfigLoader::new().properties(&text, Path::new("f")).unwrap().finish().unwrap();
+            assert_eq!(config.check_needs_no_zookeeper().is_ok(), is_allowed, "{settings}");
+        }
+    }
+
+    #[test]
+    fn settings_that_cannot_keep_their_promise_are_refused() {
+        let load = |text| ConfigLoader::new().properties(text, Path::new("f")).unwrap().finish();
+        for (text, remedy) in [
+            ("cordoned.log.dirs=*", "cluster decommission"),
+            ("log.dirs=/data\nmetadata.log.dir=/data-2", "persistent volume"),
+            ("metadata.log.dir=/metadata", "persistent volume"),
+        ] {
+            let error = load(text).expect_err(text).to_string();
+            assert!(error.contains(remedy), "{error}");
+        }
+        for text in ["cordoned.log.dirs=", "log.dirs=/data/\nmetadata.log.dir=/data/metadata"] {
+            assert!(load(text).is_ok(), "{text}");
+        }
     }
 
     #[test]

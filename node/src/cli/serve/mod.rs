@@ -255,7 +255,11 @@ async fn serve(
     control.spawn(systemd.clone().keep_extending_timeout());
     tokio::spawn(orphans::reap());
     let keys = Arc::new(NodeCredentials::load(config, &args.initial_controllers).map_err(CliError::usage)?);
-    let store_check = StoreCheck::run(config, !data_dir.join("meta").exists()).await?;
+    let is_new = !data_dir.join("meta").exists();
+    if is_new && args.initial_controllers.is_empty() {
+        config.check_needs_no_zookeeper().map_err(CliError::usage)?;
+    }
+    let store_check = StoreCheck::run(config, is_new).await?;
     let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
     let peer_listener = PeerListener::new(peers.listener, control.clone())

@@ -16,7 +16,7 @@ const CATEGORIES: Categories = &[
         "Node and cluster",
         "node. broker. process. controlled. highwater.broker. highwater.peer. request. inter. initial. server.",
     ),
-    ("Controllers and metadata", "controller. metadata. internal.metadata."),
+    ("Controllers and metadata", "controller. metadata. internal.metadata. zookeeper."),
     (
         "Listeners and clients",
         "advertised. listener early. max. connections. socket. fetch. highwater.busy. queued.",

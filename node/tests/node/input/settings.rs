@@ -53,6 +53,13 @@ fn serve_accepts_the_arguments_of_kafka_server_start() {
 }
 
 #[test]
+fn a_broker_of_a_zookeeper_cluster_does_not_start_alone() {
+    let mut serve = command(&["serve", "--ephemeral", "--listen", "127.0.0.1:0"]);
+    serve.env("KAFKA_BROKER_ID", "2").env("KAFKA_ZOOKEEPER_CONNECT", "127.0.0.1:1");
+    run_to_exit(serve, b"").assert_exit(2, &["$KAFKA_ZOOKEEPER_CONNECT", "controller.quorum.voters"]);
+}
+
+#[test]
 fn an_empty_advertised_host_defaults_to_the_hostname() {
     let advertised = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://:19092");
     let broker = Broker::with(&["--set", "listeners=PLAINTEXT://127.0.0.1:0"], &[advertised]);
