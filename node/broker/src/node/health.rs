@@ -50,6 +50,7 @@ impl Node {
         findings.extend(self.rollback_finding());
         findings.extend(self.truncated_records_finding());
         findings.extend(self.unsaved_records_finding());
+        findings.extend(self.shell().retention.lock().findings(self.id()));
         findings.extend(self.security().reload_finding());
         findings.extend(self.health_gauges().certificate_finding(self.id()));
         findings.extend(shared_address_finding(&self.image(), self.id()));

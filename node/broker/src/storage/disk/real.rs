@@ -149,6 +149,10 @@ impl Disk for RealDisk {
         should_wait
     }
 
+    fn modified_ms(&self, path: &Path) -> Option<i64> {
+        fs::metadata(path).ok().map(|file| file.mtime().saturating_mul(1000))
+    }
+
     fn inode(&self, path: &Path) -> Option<u64> {
         fs::metadata(path).ok().map(|file| file.ino())
     }
