@@ -225,7 +225,10 @@ impl RestoreConditions {
         let layers =
             ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &self.old_defaults };
         validate_topic(&layers, &topic.settings).ok()?;
-        Some(retention_outcome(topic, &topic.settings, &TopicConfig::resolve(&layers, &topic.settings), self))
+        let mut config = TopicConfig::resolve(&layers, &topic.settings);
+        // The old defaults list a retention even if nobody had set one.
+        config.is_retention_default = !topic.settings.contains_key("retention.ms");
+        Some(retention_outcome(topic, &topic.settings, &config, self))
     }
 }
 
@@ -249,7 +252,12 @@ pub(super) fn retention_outcome(
             .any(|pointer| pointer.has_records() && expires(&pointer))
     };
     let by_age = any_partition(&|pointer| {
-        config.retention_ms.is_some_and(|ms| now.ms_since(pointer.oldest.retention_timestamp) > ms)
+        let mut since = pointer.oldest.retention_timestamp;
+        // The backup may count from the records' arrival, which a retention that somebody has set ignores.
+        if !config.is_retention_default && pointer.max_timestamp.0 >= 0 {
+            since = since.min(pointer.max_timestamp);
+        }
+        config.retention_ms.is_some_and(|ms| now.ms_since(since) > ms)
     });
     let by_size = any_partition(&|pointer| {
         let remaining_bytes =

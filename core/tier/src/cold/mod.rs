@@ -147,7 +147,7 @@ pub enum ColdReadGoal {
     /// Estimate when the record at this offset was written, without downloading any records. The result is the
     /// timestamp of the record's batch if that is cached, and otherwise the largest timestamp of the stored
     /// block or chunk that contains the record. For a chunk whose records have no timestamps, the result may be
-    /// its upload time.
+    /// its upload time, and for the oldest chunk its arrival time.
     WrittenAt(Offset),
 }
 

@@ -208,7 +208,11 @@ fn step_in_entries(
     let key = CacheKey { partition: log.partition, level, start: entry.start, end: entry.end };
     match goal {
         _ if !entry.is_chunk() => WalkStep::Descend(key, GetTarget::Page(entry)),
-        ColdReadGoal::WrittenAt(_) => WalkStep::Done(Ok(ReadOutcome::Time(entry.retention_timestamp))),
+        ColdReadGoal::WrittenAt(_) => {
+            let time =
+                if entry.max_timestamp.0 < 0 { entry.retention_timestamp } else { entry.max_timestamp };
+            WalkStep::Done(Ok(ReadOutcome::Time(time)))
+        }
         _ if (1..=block_bytes as u64).contains(&entry.bytes) => {
             WalkStep::Descend(CacheKey { level: CacheKey::BLOCK, ..key }, GetTarget::SmallChunk(entry))
         }

@@ -692,3 +692,20 @@ fn topics_that_a_restored_cluster_has_dropped_come_back_empty_only_by_choice() {
     fixture.run_ok(&bootstrap, &format!("{COPY} {at} --allow-weaker-settings"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume copy"), numbers(0..10));
 }
+
+#[test]
+fn a_loaded_dump_expires_in_a_restore_only_by_a_retention_that_is_set() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    std::fs::write(fixture.dir.path().join("old.jsonl"), "{\"value\":\"a\",\"timestamp\":1700000000000}\n")
+        .unwrap();
+    let load = "produce orders --from-json --file old.jsonl";
+    fixture.run_all(&bootstrap, &["topic create orders --partitions 1", load, "backup now"]);
+    fixture.assert_fails(
+        &bootstrap,
+        &format!("{COPY} --set retention.ms=604800000"),
+        "--allow-expired-records",
+    );
+    fixture.run_ok(&bootstrap, COPY);
+}
