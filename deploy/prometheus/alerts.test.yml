@@ -321,6 +321,26 @@ tests:
               summary: Group billing has a consumer lag of over ten minutes.
               runbook_url: docs/operations.md#consumer-lag
 
+  - name: UnreadRecordsDeleted
+    interval: 1m
+    input_series:
+      - { series: 'highwater_group_expired_unread_records_total{job="highwater",instance="n1",group="billing"}', values: 0x70 5x90 }
+      - { series: 'highwater_group_expired_unread_records_total{job="highwater",instance="n1",group="cooks"}', values: _x70 5x90 }
+    alert_rule_test:
+      - { eval_time: 65m, alertname: HighwaterUnreadRecordsDeleted, exp_alerts: [] }
+      - eval_time: 75m
+        alertname: HighwaterUnreadRecordsDeleted
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, group: billing }
+            exp_annotations:
+              summary: Records were deleted before group billing had finished them.
+              runbook_url: docs/consumer-groups.md#unread-records-were-deleted
+          - exp_labels: { severity: warning, job: highwater, instance: n1, group: cooks }
+            exp_annotations:
+              summary: Records were deleted before group cooks had finished them.
+              runbook_url: docs/consumer-groups.md#unread-records-were-deleted
+      - { eval_time: 140m, alertname: HighwaterUnreadRecordsDeleted, exp_alerts: [] }
+
   - name: LongTransaction
     interval: 1m
     input_series:

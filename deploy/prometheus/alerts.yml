@@ -295,6 +295,15 @@ groups:
           summary: "Group {{ $labels.group }} has a consumer lag of over ten minutes."
           runbook_url: docs/operations.md#consumer-lag
 
+      # The second clause covers a series that appears with its first loss.
+      - alert: HighwaterUnreadRecordsDeleted
+        expr: increase(highwater_group_expired_unread_records_total[1h]) > 0 or (highwater_group_expired_unread_records_total > 0 unless highwater_group_expired_unread_records_total offset 1h)
+        labels:
+          severity: warning
+        annotations:
+          summary: "Records were deleted before group {{ $labels.group }} had finished them."
+          runbook_url: docs/consumer-groups.md#unread-records-were-deleted
+
       - alert: HighwaterLongTransaction
         expr: highwater_oldest_open_transaction_seconds > 120
         for: 1m

@@ -98,7 +98,7 @@ impl Collector for Metrics {
                 writer.topics(node)?;
                 writer.replication(node)?;
                 writer.groups(node)?;
-                writer.lags(lags)?;
+                writer.lags(node, lags)?;
                 writer.share_groups(node)?;
                 writer.transactions(node)?;
                 writer.schemas(node)?;
@@ -458,13 +458,18 @@ impl MetricsWriter<'_> {
         self.gauge("highwater_oldest_open_transaction_seconds", help, age_ms as f64 / 1000.0)
     }
 
-    /// Writes the lag of the groups that this broker coordinates.
-    fn lags(&mut self, lags: &GroupLags) -> fmt::Result {
+    /// Writes the lag of the groups that this broker coordinates, and the records that groups have lost on it.
+    fn lags(&mut self, node: &Node, lags: &GroupLags) -> fmt::Result {
         let records = lags.iter().filter_map(|(group, lag)| {
             let records = u64::try_from(lag.records?).ok()?;
             Some((group.clone(), records))
         });
         let named = highest(records.collect()).0;
+        let mut expired = SortedMap::from_iter(named.iter().map(|(group, _)| (group.clone(), 0)));
+        expired.extend(node.shell().retention.lock().expired_unread.clone());
+        let help =
+            "Records that were deleted before a group had finished them. The partitions' leaders count them";
+        self.counters("highwater_group_expired_unread_records", help, "group", highest(expired).0)?;
         let help = "Records that a group has yet to consume. The group's coordinator exports this metric";
         self.gauges("highwater_group_lag_records", help, "group", named.iter().cloned())?;
         let help = "Age of the oldest record that a group has not committed, or 0 if the group is caught \

@@ -38,6 +38,8 @@ pub struct Group {
     pub lag: Option<i64>,
     /// The age of the oldest unprocessed record; `null` if nothing is committed, or the age is unknown.
     pub lag_seconds: Option<f64>,
+    /// The offsets between the group's positions and the starts of their logs, whose records it can no longer read.
+    pub deleted_unread: i64,
     pub members: Vec<Member>,
     /// The partitions that the group consumes, or has committed offsets for.
     pub partitions: Vec<Partition>,
@@ -179,6 +181,7 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
             .zip(&names)
             .map(|(member, name)| Member::new(member, name))
             .collect(),
+        deleted_unread: deleted_unread(cluster, &partitions).await?,
         held_by: ahead_of(cluster, &partitions).await?,
         partitions,
         rebalances,
@@ -197,6 +200,17 @@ pub(super) fn records_behind(sum: Option<Lag>, partitions: &[Partition]) -> Opti
         Some(sum) => sum.records,
         None => has_commits(partitions).then_some(0),
     }
+}
+
+/// Returns how many offsets lie between a group's positions and the starts of the logs that have a leader.
+pub(super) async fn deleted_unread(cluster: &Client, partitions: &[Partition]) -> Result<i64, CliError> {
+    let behind = SortedMap::from_iter(partitions.iter().filter_map(|it| {
+        let position =
+            it.committed_offset.filter(|offset| (0..it.high_watermark.unwrap_or(0)).contains(offset))?;
+        Some((PartitionName::new(&it.topic, it.partition), position))
+    }));
+    let starts = offsets::list(cluster, &Vec::from_iter(behind.keys().cloned()), offsets::EARLIEST).await?;
+    Ok(starts.iter().map(|(partition, start)| (start - behind[partition]).max(0)).sum())
 }
 
 /// Whether a group has committed an offset for any of these partitions.

@@ -1,7 +1,7 @@
 //! Describes a share group. Its members may read the same partitions.
 
 use super::delivery_stats::DeliveryStats;
-use super::describe::{Group, Member, Partition, records_behind};
+use super::describe::{Group, Member, Partition, deleted_unread, records_behind};
 use super::lag::Lag;
 use super::names::{MemberIds, member_names};
 use super::share::{self, SHARE};
@@ -91,6 +91,7 @@ pub async fn describe(
         lag: records_behind(lag, &partitions),
         lag_seconds: lag.and_then(|lag| lag.seconds),
         members: members(&described.members),
+        deleted_unread: deleted_unread(cluster, &partitions).await?,
         held_by: ahead_of(cluster, &partitions).await?,
         partitions,
         rebalances: Vec::new(),

@@ -109,6 +109,10 @@ fn human(group: &Group) -> String {
         "group {} is {} with {members}, {behind} (coordinator: broker {})\n",
         group.group, group.state, group.coordinator
     );
+    if group.deleted_unread > 0 {
+        let records = count(group.deleted_unread.unsigned_abs(), "unread record was", "unread records were");
+        out.push_str(&format!("up to {records} deleted by retention or a trim\n"));
+    }
     out.extend(group.held_by.iter().map(held_by));
     out.extend(group.waits_for.iter().map(|text| super::explain::line(text)));
     if let Some(sharing) = &group.share {
