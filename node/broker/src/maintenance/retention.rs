@@ -72,7 +72,7 @@ pub(super) struct RetentionRounds {
     pub(super) is_due: bool,
     surveyed_at: Instant,
     /// The survey for which the current round waits.
-    pending: Option<oneshot::Receiver<Vec<GroupSurvey>>>,
+    pub(super) pending: Option<oneshot::Receiver<Vec<GroupSurvey>>>,
     /// The callers of [`run_retention`] that wait for the current round.
     waiters: Vec<oneshot::Sender<()>>,
     /// The offset in each led partition up to which deleted records have been compared with the groups' positions.

@@ -133,6 +133,14 @@ impl MaintenanceState {
         let initial = positive_duration(config.log_initial_task_delay_ms);
         let retention_interval = positive_duration(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {
+            if self.retention.pending.is_some() {
+                self.expired_segments.schedule_removal(
+                    context,
+                    &context.view.partition_table().all(),
+                    false,
+                    now,
+                );
+            }
             self.retention.is_due = true;
             self.retention_at = Some(now + retention_interval);
         }
@@ -262,6 +270,18 @@ impl ExpiredSegments {
             // A partition that has panicked retains its files.
             has_advanced |= partition.apply_retention(time).unwrap_or(false);
         }
+        self.schedule_removal(context, partitions, has_advanced, now);
+    }
+
+    /// Schedules the removal of the files of segments that have left their logs. `has_advanced` is whether retention has
+    /// just moved a log start.
+    fn schedule_removal(
+        &mut self,
+        context: &MaintenanceContext,
+        partitions: &[Arc<Partition>],
+        has_advanced: bool,
+        now: Instant,
+    ) {
         let has_expired =
             |p: &&Arc<Partition>| p.with_log(|log| log.has_segments_to_delete()).unwrap_or(false);
         let with_expired: Vec<_> = partitions.iter().filter(has_expired).cloned().collect();
