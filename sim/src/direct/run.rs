@@ -364,8 +364,12 @@ fn build_clients(
         settings.push(("min.insync.replicas", "1"));
         setup.push(create_topic(EXPENDABLE_TOPIC, 1, 2, &settings));
     }
-    let reconfiguration_planner =
-        ReconfigurationPlanner::new(reconfigurations, workload.partitions_permille, nodes);
+    let reconfiguration_planner = ReconfigurationPlanner::new(
+        reconfigurations,
+        workload.partitions_permille,
+        nodes,
+        if scenario.uses_default_settings() { 3 } else { 2 },
+    );
     let (churn, moves) = (workload.churn_permille, workload.leader_moves_permille);
     let operator = ClusterOperator::new(context(&clients), setup, churn, moves, reconfiguration_planner);
     clients.push(SimClient::Operator(operator));

@@ -35,6 +35,9 @@ pub(crate) struct ReconfigurationPlanner {
     /// The probability, in permille, that a timer tick adds a partition to the main topic.
     partitions_permille: u32,
     nodes: usize,
+    /// The fewest replicas that a move leaves. With an unset `min.insync.replicas`, one of two replicas would commit
+    /// alone, which the fault budget does not allow for.
+    replicas_min: usize,
     /// The node whose removal from the quorum's voters was requested, and may have taken effect. It must be
     /// added back before another voter is removed.
     removed_voter: Option<BrokerId>,
@@ -47,8 +50,20 @@ impl ReconfigurationPlanner {
     /// Creates a planner that makes the given kinds of changes to a cluster of `nodes` nodes.
     /// `partitions_permille` is the probability, in permille, that a timer tick adds a partition to the main
     /// topic.
-    pub(crate) const fn new(kinds: Vec<ReconfigurationKind>, partitions_permille: u32, nodes: usize) -> Self {
-        Self { kinds, partitions_permille, nodes, removed_voter: None, replaced: SortedSet::new() }
+    pub(crate) const fn new(
+        kinds: Vec<ReconfigurationKind>,
+        partitions_permille: u32,
+        nodes: usize,
+        replicas_min: usize,
+    ) -> Self {
+        Self {
+            kinds,
+            partitions_permille,
+            nodes,
+            replicas_min,
+            removed_voter: None,
+            replaced: SortedSet::new(),
+        }
     }
 
     /// Whether the planner is configured to make no changes at all.
@@ -110,7 +125,7 @@ impl ReconfigurationPlanner {
             return Some(reassign(topic, index, None));
         }
         let mut nodes: Vec<BrokerId> = (0..self.nodes).map(broker_of).collect();
-        let count = if rng.happens(700) { 3 } else { 2 };
+        let count = if rng.happens(700) { 3 } else { self.replicas_min };
         let mut drawn = Vec::new();
         while drawn.len() < count && !nodes.is_empty() {
             drawn.push(nodes.swap_remove(rng.below(nodes.len() as u64) as usize));

@@ -104,8 +104,12 @@ impl GroupOperator {
         if let (Some(expected_error), Some(reply)) = (self.expected_error.take(), &reply) {
             let code = invalid_requests::error_code(reply);
             // A node that is not the coordinator returns only a retriable error. As in Kafka, a loading
-            // coordinator accepts every classic heartbeat.
-            let may_be_loading = matches!(reply, GroupReply::Heartbeat(_)) && !code.is_error();
+            // coordinator accepts every classic heartbeat. It answers every SyncGroup with a rebalance.
+            let may_be_loading = match reply {
+                GroupReply::Heartbeat(_) => !code.is_error(),
+                GroupReply::SyncGroup(_) => code == ErrorCode::RebalanceInProgress,
+                _ => false,
+            };
             if code != expected_error && !code.is_retriable() && !may_be_loading {
                 context.history.report_violation(
                     "O55",
