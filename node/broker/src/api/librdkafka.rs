@@ -10,6 +10,9 @@
 //!   connect to that broker and finds the new coordinator.
 //! - An idle producer misses that period. If it appears to be stuck after AddOffsetsToTxn, the broker closes
 //!   the connection, which wakes the producer.
+//! - A producer that was stuck when this broker restarted does not repeat AddOffsetsToTxn. It looks for its
+//!   transaction coordinator on one new connection, and opens another one that stays silent. If its transaction
+//!   stays open, the broker closes the silent connection. The producer needs the first one for its next lookup.
 //!
 //! **A consumer can deadlock when it loses its last connection** (librdkafka#5476). A stopping broker
 //! [waits](crate::lingering) for such consumers.
@@ -18,14 +21,18 @@
 //! broker in Metadata as an unresponsive one. No release has fixed either bug yet, so there is no upper bound
 //! on the version.
 
+use super::authorization::{BrokerAccess, Operation};
+use super::transactions::send_to_coordinator;
 use crate::partition::PartitionShell;
 use crate::partition::awaited_offsets::AwaitedCommit;
-use crate::requests::presence::BrokerPresence;
+use crate::requests::presence::{BrokerPresence, SilentConnection};
 use crate::runtime::timers::{DeadlineHandler, Timers};
-use highwater_core::coordinator::internal_topics::key_type;
-use highwater_core::time::Instant;
+use highwater_core::coordinator::internal_topics::{OFFSETS, key_type};
+use highwater_core::coordinator::transaction::TransactionState;
+use highwater_core::coordinator::transaction::requests::Describe;
+use highwater_core::time::{Instant, Timestamp};
 use highwater_net_tcp::ReplyQueue;
-use highwater_protocol::RequestBody;
+use highwater_protocol::{ErrorCode, RequestBody};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -88,6 +95,10 @@ pub(super) struct LibrdkafkaWorkarounds {
     /// until it closes. Such a consumer can deadlock when it loses its last connection, so a stopping broker
     /// gives it time to connect to another broker.
     consumer_token: Option<Arc<()>>,
+    /// A handle that lists this connection as silent, until it sends more than its handshake and Metadata.
+    silence: Option<Arc<SilentConnection>>,
+    /// Whether the client has looked for a transaction coordinator on this connection.
+    has_sought_coordinator: bool,
 }
 
 impl LibrdkafkaWorkarounds {
@@ -109,8 +120,12 @@ impl LibrdkafkaWorkarounds {
     /// Later requests show whether the client is a consumer or a transactional producer. AddOffsetsToTxn starts
     /// a timer that detects a producer waiting for a group coordinator that has left the cluster. EndTxn and
     /// InitProducerId cancel that timer.
+    ///
+    /// `client` returns a name that all connections of the client share.
     pub(super) fn observe_request(
         &mut self,
+        broker: &BrokerAccess,
+        client: impl FnOnce() -> String,
         presence: &Arc<BrokerPresence>,
         shell: &PartitionShell,
         request: &RequestBody,
@@ -125,7 +140,22 @@ impl LibrdkafkaWorkarounds {
             return;
         }
         self.is_transactional |= is_from_transactional_producer(request);
+        if !matches!(
+            request,
+            RequestBody::SaslHandshake(_) | RequestBody::SaslAuthenticate(_) | RequestBody::Metadata(_)
+        ) {
+            self.silence = None;
+        }
         match request {
+            RequestBody::ApiVersions(_) => {
+                self.silence = self.replies.clone().map(|replies| presence.list_as_silent(client(), replies));
+            }
+            RequestBody::FindCoordinator(request)
+                if request.key_type == key_type::TRANSACTION && !self.has_sought_coordinator =>
+            {
+                self.has_sought_coordinator = true;
+                wake_if_still_open(broker.clone(), request.key.clone(), client(), shell.clock.now().wall);
+            }
             RequestBody::Fetch(_) if self.consumer_token.is_none() => {
                 self.consumer_token = Some(presence.count_librdkafka_reader());
             }
@@ -140,6 +170,33 @@ impl LibrdkafkaWorkarounds {
             _ => {}
         }
     }
+}
+
+/// Waits for [`STUCK_AFTER`], and then closes the silent connections of `client` if the transactional `id` still has
+/// a transaction with offsets that began before `since`. Does nothing if another broker is the coordinator: the
+/// producer then has a second broker to ask, and recovers by itself.
+fn wake_if_still_open(broker: BrokerAccess, id: String, client: String, since: Timestamp) {
+    broker.clone().spawn(async move {
+        broker.clock().sleep(STUCK_AFTER).await;
+        let (access, key) = (broker.clone(), id.clone());
+        send_to_coordinator(
+            &access,
+            Operation::Write,
+            &key,
+            Describe(key.clone()),
+            move |reply| match reply {
+                Err(ErrorCode::CoordinatorLoadInProgress) => wake_if_still_open(broker, id, client, since),
+                Ok(transaction)
+                    if transaction.transaction_state == TransactionState::Ongoing.name()
+                        && transaction.transaction_start_time_ms <= since.0
+                        && transaction.topics.iter().any(|topic| topic.topic == OFFSETS.name) =>
+                {
+                    broker.presence().close_silent(&client, CLOSE_REASON);
+                }
+                _ => {}
+            },
+        );
+    });
 }
 
 fn is_from_transactional_producer(request: &RequestBody) -> bool {

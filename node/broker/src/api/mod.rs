@@ -390,7 +390,14 @@ fn serve(
                 let deadline = received_at + node.forwarder().request_timeout(Some(&body));
                 call.responder = call.responder.with_deadline(deadline, raw.body.clone(), node.timers());
             }
-            call.conn.state.workarounds.observe_request(node.presence(), node.shell(), &body);
+            let client = || format!("{}@{}", call.caller.client_id_or_empty(), call.conn.info.peer.ip());
+            call.conn.state.workarounds.observe_request(
+                call.broker,
+                client,
+                node.presence(),
+                node.shell(),
+                &body,
+            );
             dispatch(call, body);
         }
         Err(error) => call.responder.reject(format!("{} version {version}: {error}", key.name())),

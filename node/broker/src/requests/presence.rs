@@ -6,8 +6,9 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
-use std::sync::Arc;
+use highwater_net_tcp::ReplyQueue;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A node's record of when brokers became inactive or active again, and of whether it has been unfenced itself.
@@ -18,6 +19,15 @@ pub(crate) struct BrokerPresence {
     /// Counts the connections on which librdkafka 2.10 or later has fetched: each holds a clone of this `Arc`.
     /// A stopping broker waits for these consumers (librdkafka#5476).
     librdkafka_readers: Arc<()>,
+    silent_connections: Mutex<Vec<Weak<SilentConnection>>>,
+}
+
+/// A connection of librdkafka that has not been used since its handshake. Closing it wakes a stuck transactional
+/// producer (librdkafka#5511).
+#[derive(Debug)]
+pub(crate) struct SilentConnection {
+    client: String,
+    replies: ReplyQueue,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +80,24 @@ impl BrokerPresence {
     /// broker can wait for it.
     pub(crate) fn count_librdkafka_reader(&self) -> Arc<()> {
         self.librdkafka_readers.clone()
+    }
+
+    /// Lists a connection of `client` as silent until the returned handle is dropped.
+    pub(crate) fn list_as_silent(&self, client: String, replies: ReplyQueue) -> Arc<SilentConnection> {
+        let connection = Arc::new(SilentConnection { client, replies });
+        let mut listed = self.silent_connections.lock();
+        listed.retain(|other| other.strong_count() > 0);
+        listed.push(Arc::downgrade(&connection));
+        connection
+    }
+
+    /// Closes all silent connections of `client`.
+    pub(crate) fn close_silent(&self, client: &str, reason: &'static str) {
+        for connection in self.silent_connections.lock().iter().filter_map(Weak::upgrade) {
+            if connection.client == client {
+                connection.replies.close(reason);
+            }
+        }
     }
 
     pub(crate) fn has_librdkafka_readers(&self) -> bool {

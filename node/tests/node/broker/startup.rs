@@ -175,6 +175,25 @@ async fn only_stuck_librdkafka_producers_are_disconnected_after_a_coordinator_fa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn librdkafka_producers_are_woken_after_the_only_node_restarts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = Serve::at(dir.path()).start();
+    add_offsets(&Client::connect(node.address()).await, "before").await;
+    node.kill();
+
+    let (node, deadline) = (Serve::at(dir.path()).start(), Instant::now() + TEST_TIMEOUT);
+    let (silent, lookup) = (librdkafka(node.address()).await, librdkafka(node.address()).await);
+    let find = FindCoordinatorRequest { key: "before".into(), key_type: 1, ..Default::default() };
+    lookup.send_in(&find, 2).await.expect("a response");
+    let stuck = librdkafka(node.address()).await;
+    add_offsets(&stuck, "after").await;
+    while !silent.connection.is_closed() || !stuck.connection.is_closed() {
+        pause(deadline, "the producers that got stuck before and after the restart are woken").await;
+    }
+    assert_eq!(broker_ids(&lookup).await, [1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_broker_waits_only_for_librdkafka_consumers() {
     const WAIT_MESSAGE: &str = "waits for consumers of librdkafka";
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));

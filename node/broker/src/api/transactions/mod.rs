@@ -111,7 +111,7 @@ fn error_code_for<T>(reply: Result<T, ErrorCode>, supports_fenced: bool) -> Erro
 
 /// Authorizes `operation` on the transactional id and sends `request` to the id's coordinator on this broker.
 /// Calls `on_reply` with the reply or the rejection.
-fn send_to_coordinator<Q: CoordinatorRequest>(
+pub(super) fn send_to_coordinator<Q: CoordinatorRequest>(
     broker: &BrokerAccess,
     operation: Operation,
     id: &str,
