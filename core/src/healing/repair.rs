@@ -94,8 +94,8 @@ impl<'a> RepairPlanner<'a> {
         Some(Deficit { topic, partition, state, reason, running, usable_targets })
     }
 
-    /// Returns the configured replication factor of a coordinator's topic, or three for a topic whose factor nobody
-    /// has chosen, as far as there are brokers for it. Returns 0 for any other topic.
+    /// Returns the configured replication factor of a coordinator's topic, or three for another internal topic and
+    /// for a topic whose factor nobody has chosen, as far as there are brokers for it. Returns 0 for any other topic.
     ///
     /// While brokers are lacking, also returns 0 if writes would need every replica. With a second replica and
     /// `min.insync.replicas=2`, for example, the failure of either node would stop them.
@@ -105,7 +105,9 @@ impl<'a> RepairPlanner<'a> {
             Some(InternalTopic::Coordinated(internal)) => {
                 usize::try_from(internal.settings(config).replication_factor).unwrap_or(0)
             }
-            _ if image.healing().has_default_factor(topic.id) => AUTO_REPLICATION_FACTOR_MAX,
+            other if other.is_some() || image.healing().has_default_factor(topic.id) => {
+                AUTO_REPLICATION_FACTOR_MAX
+            }
             _ => return 0,
         };
         if configured <= self.brokers.len() {

@@ -250,9 +250,11 @@ fn the_fewest_in_sync_replicas_go_first_and_a_node_has_two_moves() {
 
 #[test]
 fn an_internal_topic_gets_more_replicas_but_a_chosen_factor_stays() {
-    let mut healing = HealingHarness::new("----", &[&[1]]);
-    healing.cluster.harness.create_one(assigned("__consumer_offsets", &[(0, &[1])]));
-    assert_eq!(healing.replicas_after_round(), "1>123 1");
+    for topic in ["__consumer_offsets", "__dlq_redrives"] {
+        let mut healing = HealingHarness::new("----", &[&[1]]);
+        healing.cluster.harness.create_one(assigned(topic, &[(0, &[1])]));
+        assert_eq!(healing.replicas_after_round(), "1>123 1");
+    }
 }
 
 #[test]
