@@ -2,7 +2,7 @@
 //!
 //! A share group that names no dead-letter topic gets one for each source topic, such as
 //! `dlq.billing--from.orders`. The name is the only link to the source. The authorizer reads the source from it,
-//! so no change of settings can remove the source's protection, and a mirror or a restore preserves it.
+//! so no change of settings can remove the source's protection.
 
 use crate::batch::crc32c;
 use crate::metadata::topic_name::TOPIC_NAME_BYTES_MAX;
@@ -43,6 +43,11 @@ pub(crate) fn dead_letter_sources(topic: &str) -> impl Iterator<Item = &str> {
     topic.match_indices(SOURCE_SEPARATOR).map(|(at, _)| &topic[at + SOURCE_SEPARATOR.len()..])
 }
 
+/// Returns a source whose ACLs protect the topic `original`, and would not protect a copy with the name `copy`.
+pub(crate) fn lost_dead_letter_source<'a>(original: &'a str, copy: &str) -> Option<&'a str> {
+    dead_letter_sources(original).find(|source| dead_letter_sources(copy).all(|kept| kept != *source))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,6 +70,14 @@ mod tests {
             }
         }
         assert_eq!(dead_letter_owner("dlq.billing"), None);
+    }
+
+    #[test]
+    fn a_copy_keeps_the_protection_only_under_a_name_with_the_same_source() {
+        assert_eq!(lost_dead_letter_source("dlq.g--from.pay", "letters"), Some("pay"));
+        assert_eq!(lost_dead_letter_source("dlq.g--from.pay", "dlq.g--from.pay-copy"), Some("pay"));
+        assert_eq!(lost_dead_letter_source("dlq.g--from.pay", "copy--from.pay"), None);
+        assert_eq!(lost_dead_letter_source("pay", "pay-copy"), None);
     }
 
     #[test]

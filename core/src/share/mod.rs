@@ -35,8 +35,8 @@ pub use backlog::{BacklogOffsets, PartitionBacklog};
 pub use dead_letter::{
     DeadLetterOrigin, FailedRecord, REDRIVES_GROUP, dead_letter_headers, parse_origin, redrive_headers,
 };
-pub(crate) use default_topic::dead_letter_sources;
 pub use default_topic::{dead_letter_label, dead_letter_owner, default_dead_letter_topic};
+pub(crate) use default_topic::{dead_letter_sources, lost_dead_letter_source};
 pub use partition::{
     DeadLetterRequest, RetryBackoff, SharePartition, SharePartitionEffect, SharePartitionInput, ShareSettings,
 };

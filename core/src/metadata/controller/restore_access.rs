@@ -9,6 +9,7 @@ use crate::metadata::{CHECKS_ACLS, is_internal};
 use crate::security::{
     Acl, Acls, Authorizer, PatternType, Permission, Resource, ResourceType, SecurityRecord,
 };
+use crate::share::lost_dead_letter_source;
 use crate::sorted::SortedSet;
 use crate::text::format_name_list;
 
@@ -57,6 +58,14 @@ impl Controller {
             let is_protected_here = !original.is_foreign && (!rules.is_empty() || !is_open);
             if was_protected || is_protected_here {
                 plan.find_wider_grants(&rules, &existing, original, &topic.name);
+            }
+            if before != DefaultAccess::Unchecked
+                && let Some(source) = lost_dead_letter_source(&original.name, &topic.name)
+            {
+                plan.weaknesses.push(format!(
+                    "The ACLs of {source} protect its dead letters only under a name that ends with --from.{source}. \
+                     Choose such a name with --as."
+                ));
             }
             plan.add_missing_rules(&rules, &existing, &topic.name);
         } else if before != DefaultAccess::Unchecked {
