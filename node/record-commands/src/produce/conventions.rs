@@ -34,8 +34,13 @@ impl Conventions {
         settings: &ConfigMap,
         encoders: &Encoders,
     ) -> Result<Self, CliError> {
-        let is_plain =
-            |part| encoders.schema(part).is_none() && encoders.options.format(part) == DataFormat::Auto;
+        let is_plain = |part| {
+            encoders.schema(part).is_none()
+                && matches!(
+                    encoders.options.format(part),
+                    DataFormat::Auto | DataFormat::Text | DataFormat::Json
+                )
+        };
         let needs_subjects = is_plain(RecordPart::Value) || (is_plain(RecordPart::Key) && args.has_keys());
         let subjects = match args.schemas.registry.registry(&args.connect, cluster) {
             Ok(registry) if needs_subjects => registry
@@ -89,7 +94,8 @@ impl Conventions {
         match &self.placement_conflict {
             Some(conflict) if partition.is_none() && record.key.is_some() => Err(CliError::new(format!(
                 "it may miss the partition of its key. {conflict}\n  \
-                 choose with --key-hash crc32, --key-hash murmur2 or --partition N"
+                 name the producers' hash with --key-hash crc32 or --key-hash murmur2. If partitions were added, no hash \
+                 finds an older key: `highwater consume TOPIC --key-contains KEY --json` shows the value for --partition"
             ))),
             _ => Ok(()),
         }

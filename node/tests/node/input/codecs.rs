@@ -197,6 +197,7 @@ fn a_topic_with_a_schema_refuses_plain_data() {
         register(&broker, subject, "Order", &json!({ "n": "int" }));
         broker.run_with("produce t -k k", json).assert_exit(1, &[subject, flag]);
         broker.run_with("produce t --from-json", br#"{"key":"k","value":1}"#).assert_exit(1, &[subject]);
+        broker.run_with(&format!("produce t -k 1 {flag} json"), json).assert_exit(1, &[subject]);
         assert_eq!(broker.run("consume t").ok(), "");
         broker.run_with(&format!("produce t -k k {flag} raw"), json).ok();
         broker.run_with("produce copy -k k", json).ok();
