@@ -21,10 +21,10 @@ A redriven record can fail again and return to the dead-letter queue. The header
 the record has been redriven. Once that number reaches --redrives-max, the record stays in the queue.
 
 Examples:
-  highwater dlq redrive dlq.billing --dry-run
-  highwater dlq redrive dlq.billing --rate 100
-  highwater dlq redrive dlq.billing --since '2h ago' --group billing
-  highwater dlq redrive dlq.billing --at 0:17"
+  highwater dlq redrive dlq.billing--from.orders --dry-run
+  highwater dlq redrive dlq.billing--from.orders --rate 100
+  highwater dlq redrive dlq.billing--from.orders --since '2h ago' --group billing
+  highwater dlq redrive dlq.billing--from.orders --at 0:17"
 )]
 pub(in crate::cli) struct RedriveArgs {
     #[command(flatten)]

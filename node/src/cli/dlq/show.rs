@@ -21,8 +21,8 @@ use std::io::{self, Write};
 /// Flags of `highwater dlq show`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  highwater dlq show dlq.billing --since '1h ago'
-  highwater dlq show dlq.billing --message rejected --json | jq .value")]
+  highwater dlq show dlq.billing--from.orders --since '1h ago'
+  highwater dlq show dlq.billing--from.orders --message rejected --json | jq .value")]
 pub(in crate::cli) struct ShowArgs {
     /// Name of the dead-letter topic
     #[arg(value_name = "TOPIC")]
