@@ -86,7 +86,10 @@ impl BrokerPresence {
     pub(crate) fn list_as_silent(&self, client: String, replies: ReplyQueue) -> Arc<SilentConnection> {
         let connection = Arc::new(SilentConnection { client, replies });
         let mut listed = self.silent_connections.lock();
-        listed.retain(|other| other.strong_count() > 0);
+        // Pruning only before the vector would grow keeps a burst of connections from taking quadratic time.
+        if listed.len() == listed.capacity() {
+            listed.retain(|other| other.strong_count() > 0);
+        }
         listed.push(Arc::downgrade(&connection));
         connection
     }
