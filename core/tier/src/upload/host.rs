@@ -102,15 +102,6 @@ pub enum UploaderTask {
 }
 
 impl UploaderTask {
-    /// Returns whether the caller must pass this task's outcome to [`super::Uploader::complete_task`]. This is
-    /// the case for all tasks that access the store or the disk.
-    pub const fn has_outcome(&self) -> bool {
-        matches!(
-            self,
-            Self::Get { .. } | Self::Put { .. } | Self::ReadLog { .. } | Self::PersistProducerSnapshot(_)
-        )
-    }
-
     /// Returns a copy of the task if it is a store request, and `None` otherwise.
     pub(super) fn clone_for_retry(&self) -> Option<Self> {
         match self {

@@ -268,7 +268,7 @@ impl Uploader {
     }
 
     /// Returns the next task that the caller must execute, and starts a new job if none is running. If the
-    /// previous task [has an outcome](UploaderTask::has_outcome), call [`Uploader::complete_task`] first.
+    /// previous task accessed the store or the disk, call [`Uploader::complete_task`] first.
     pub fn next_task(&mut self, now: Now, context: &UploaderContext<'_>) -> UploaderTask {
         assert_eq!(context.replica.partition(), self.partition, "an uploader belongs to one partition");
         if std::mem::take(&mut self.has_failed) {

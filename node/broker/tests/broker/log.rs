@@ -6,8 +6,8 @@ mod time_search;
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, RealDisk, Submitted};
 use highwater_broker::storage::log::{
-    BatchSearchResult, DataDir, DataDirConfig, FlushScope, Log, LogConfig, LogContext, LogError, ReadPlan,
-    RecoveryReport,
+    BatchSearchResult, DataDir, DataDirConfig, FlushScope, Log, LogAccess, LogConfig, LogContext, LogError,
+    ReadPlan, RecoveryReport,
 };
 use highwater_core::batch::{BatchBuilder, Codec, StampedBatch, records, stamp};
 use highwater_core::ids::{
@@ -499,33 +499,33 @@ fn timestamps_are_found_exactly_inside_batches_too() {
     for codec in [Codec::None, Codec::Gzip, Codec::Lz4, Codec::Snappy, Codec::Zstd] {
         let fixture = LogFixture::new(small_segments());
         let (mut log, _) = fixture.open();
-        assert_eq!(log.offset_for_timestamp(Timestamp(0)).unwrap(), None);
-        assert_eq!(log.max_timestamp_offset().unwrap(), None);
+        assert_eq!(log.find_timestamp(Timestamp(0)).unwrap(), None);
+        assert_eq!(log.find_max_timestamp().unwrap(), None);
         for base in (0..200).step_by(10) {
             let timestamps: Vec<i64> = (base..base + 10).map(|n| 1000 + 10 * n).collect();
             let next = batch(log.end(), 0, &timestamps, codec);
             append_batch(&mut log, &next).unwrap();
         }
         for (target, offset) in [(0, 0), (1000, 0), (1001, 1), (1010, 1), (1555, 56), (2990, 199)] {
-            let found = log.offset_for_timestamp(Timestamp(target)).unwrap().unwrap();
+            let found = log.find_timestamp(Timestamp(target)).unwrap().unwrap();
             assert_eq!(
                 (found.offset, found.timestamp),
                 (Offset(offset), Timestamp(1000 + 10 * offset)),
                 "{target}"
             );
         }
-        assert_eq!(log.offset_for_timestamp(Timestamp(2991)).unwrap(), None);
+        assert_eq!(log.find_timestamp(Timestamp(2991)).unwrap(), None);
         let late = batch(log.end(), 0, &[5, 9000, 9000, 7], codec);
         append_batch(&mut log, &late).unwrap();
         fill(&mut log, 230);
-        assert_eq!(log.max_timestamp_offset().unwrap().unwrap().offset, Offset(201));
+        assert_eq!(log.find_max_timestamp().unwrap().unwrap().offset, Offset(201));
         log.advance_log_start(Offset(202), Timestamp(0)).unwrap();
         assert_eq!(
-            log.max_timestamp_offset().unwrap().unwrap().offset,
+            log.find_max_timestamp().unwrap().unwrap().offset,
             Offset(202),
             "deleted records do not count"
         );
-        assert_eq!(log.offset_for_timestamp(Timestamp(1000)).unwrap().unwrap().offset, Offset(202));
+        assert_eq!(log.find_timestamp(Timestamp(1000)).unwrap().unwrap().offset, Offset(202));
     }
 }
 

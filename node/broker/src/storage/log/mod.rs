@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | open or create | [`DataDir::open_log`] |
 //! | write | [`Log::append`] or [`Log::append_together`], and [`Log::complete_append`] if the result was `Pending` |
-//! | read | [`Log::read`], [`Log::batches_from`], [`Log::offset_for_timestamp`], [`Log::max_timestamp_offset`] |
+//! | read | [`Log::read`], [`Log::batches_from`], [`LogAccess::find_timestamp`], [`LogAccess::find_max_timestamp`] |
 //! | make durable | [`Log::flush_job`] under the lock, [`FlushJob::run`] without it, [`Log::complete_flush`] under the lock |
 //! | make a small append durable | [`Log::flush_to_journal`], and [`Log::complete_flush`] with the journal's result |
 //! | remove records | [`Log::truncate_to`], [`Log::advance_log_start`], [`Log::retention_log_start`] |
@@ -111,7 +111,7 @@ pub(crate) use scrub::SegmentScrub;
 pub use search::{BatchSearch, BatchSearchResult};
 pub use segment::{LOG_EXTENSION, LogContext, SegmentStats, parse_file_name, parse_swap_name};
 pub use tail_copies::{CommittedTruncations, TailCopy};
-pub(crate) use time_search::LogAccess;
+pub use time_search::LogAccess;
 
 use crate::storage::disk::OpId;
 use append::PendingAppend;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Access to a log, either directly or through a lock, with searches by timestamp. The searches hold the lock
 /// only to choose a segment.
-pub(crate) trait LogAccess {
+pub trait LogAccess {
     /// Runs a short closure on the log and the log start offset that searches must respect. That offset exceeds
     /// [`Log::log_start`] while the log has yet to apply a deletion. Returns `None` if the log is no longer
     /// available.
@@ -59,17 +59,6 @@ impl LogAccess for Log {
 }
 
 impl Log {
-    /// Finds the first record at or above the log start whose timestamp is at least `target` (`ListOffsets` by
-    /// timestamp).
-    pub fn offset_for_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
-        self.find_timestamp(target)
-    }
-
-    /// Finds the first record with the largest timestamp at or above the log start (KIP-734).
-    pub fn max_timestamp_offset(&self) -> Result<Option<TimestampOffset>, LogError> {
-        self.find_max_timestamp()
-    }
-
     /// Returns the first segment that ends after `from` and contains a timestamp of at least `target`. Does no
     /// I/O.
     fn first_range_reaching(&self, target: Timestamp, from: Offset) -> Option<SegmentRange> {

@@ -1,6 +1,7 @@
 //! Tests of searches by timestamp in a log that starts inside a batch.
 
 use super::{LogFixture, append_batch, batch, small_segments};
+use highwater_broker::storage::log::LogAccess;
 use highwater_core::batch::Codec;
 use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
@@ -15,7 +16,7 @@ fn largest_timestamp_ignores_the_deleted_records_of_a_batch() {
     }
     for (start, expected) in [(0, 0), (1, 1), (2, 4), (5, 5)] {
         log.advance_log_start(Offset(start), Timestamp(0)).unwrap();
-        let found = log.max_timestamp_offset().unwrap().map(|record| record.offset);
+        let found = log.find_max_timestamp().unwrap().map(|record| record.offset);
         assert_eq!(found, Some(Offset(expected)), "log start {start}");
     }
 }
