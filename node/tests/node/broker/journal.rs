@@ -22,9 +22,9 @@ impl KilledNode {
         let mut node = Self { root: tempfile::tempdir().unwrap(), synced_bytes: 0 };
         let broker = node.serve().start();
         let client = Client::connect(broker.address()).await;
-        client.create_topic("plain", 1, &[]).await;
+        client.create_topic("plain", 1, &[("highwater.acks.durable", "false")]).await;
         client.append("plain", 0, &[b"not durable"]).await.unwrap();
-        client.create_topic("rides", 1, &[("highwater.acks.durable", "true")]).await;
+        client.create_topic("rides", 1, &[]).await;
         assert!(!node.path("journal").exists(), "only a durable write creates the journal");
         client.append("rides", 0, &[b"synced"]).await.unwrap();
         node.synced_bytes = fs::metadata(node.path(SEGMENT)).unwrap().len();

@@ -73,7 +73,7 @@ fn a_promotion_names_the_subjects_that_the_source_has_frozen() {
 fn a_merge_after_the_promotion_revives_no_permanently_deleted_version() {
     let (source, target) = mirrored_pair();
     register(&source, "common", "\"long\"");
-    register(&source, "common", "\"float\"");
+    register(&source, "common", r#"["null","long"]"#);
     target.run("mirror promote old").ok();
     target.run("schema delete common 3").ok();
     target.run("schema delete common 3 --permanent").ok();
