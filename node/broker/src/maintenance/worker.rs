@@ -172,8 +172,6 @@ impl MaintenanceState {
         let has_rolled = !context.shell.rolled.is_empty();
         if has_rolled && self.rolled_checkpoint_at <= now {
             let partitions: Vec<_> = context.shell.rolled.take().iter().filter_map(Weak::upgrade).collect();
-            // A durable log has synced its sealed segment already, so no flush would store its recovery point.
-            write_recovery_points(context);
             write_due_checkpoints(context, &partitions);
             self.rolled_checkpoint_at = now + config.maintenance.checkpoint_interval_min;
         }

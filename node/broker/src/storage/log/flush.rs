@@ -267,9 +267,12 @@ impl Log {
         let mut targets: Vec<SyncTarget> =
             self.segments.iter().filter(unsynced).map(|s| SyncTarget::File(s.file.clone())).collect();
         // Sync a sealed segment's index with the segment, so that the next start need not scan all its batches.
-        let flushed = self.flush.through;
+        // A durable log has usually synced the segment's records before the roll.
+        let FlushState { through: flushed, position, .. } = self.flush;
         let (_, sealed) = self.segments.split_last_mut().expect("a log has at least one segment");
-        let sealed = sealed.iter_mut().filter(|s| s.end > flushed && s.base < through && s.size > 0);
+        let sealed = sealed
+            .iter_mut()
+            .filter(|s| (s.end > flushed || s.base == position.segment) && s.base < through && s.size > 0);
         let indexes: Vec<_> = sealed.map(|s| s.index.take_unsynced()).collect();
         let has_sealed_segments = !indexes.is_empty();
         targets.extend(indexes.into_iter().flatten().map(SyncTarget::File));
