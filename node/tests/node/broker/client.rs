@@ -218,9 +218,13 @@ impl Client {
         partition: i32,
     ) -> (Vec<(i64, Bytes)>, Vec<std::ops::Range<i64>>) {
         let (mut found, mut lost) = (Vec::new(), Vec::new());
-        let mut next = 0;
+        let (mut next, deadline) = (0, Instant::now() + TEST_TIMEOUT);
         loop {
             let data = self.fetch(topic, partition, next).await;
+            // After an unclean start, a leader returns this retriable error until it has synced the recovered records.
+            if data.error_code == ErrorCode::NotLeaderOrFollower && Instant::now() < deadline {
+                continue;
+            }
             if data.error_code == ErrorCode::CorruptMessage && data.readable_from > next {
                 lost.push(next..data.readable_from);
                 next = data.readable_from;
