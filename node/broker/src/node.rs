@@ -12,7 +12,7 @@ mod startup;
 
 pub use crate::start::setup::{ExternalConnectors, NodeSetup, OpenMetaStore, Platform, StartError};
 
-use crate::config::Roles;
+use crate::config::{ConfigError, PeerConfinement, Roles};
 use crate::controller::{ControllerCell, ControllerHost};
 use crate::forward::Forwarder;
 use crate::forward::creation::AutoTopicCreator;
@@ -25,7 +25,7 @@ use crate::partition_table::PartitionTable;
 use crate::peers::Peers;
 use crate::peers::calls::PeerCalls;
 use crate::peers::peer_address;
-use crate::registration::{BrokerMembership, BrokerRegistrar};
+use crate::registration::{BrokerMembership, BrokerRegistrar, is_only_broker};
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
 use crate::requests::fetches::FetchSessionRegistry;
@@ -114,6 +114,14 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
+    /// Fails if the peer port is restricted, and this node shares its cluster with other nodes.
+    #[doc(hidden)]
+    pub fn check_confinement(&self, PeerConfinement(errors): PeerConfinement) -> Result<(), ConfigError> {
+        let is_alone = self.controller().voters().iter().map(|(id, _)| id).eq([self.id()])
+            && is_only_broker(&self.image(), self.id());
+        if is_alone || errors.is_empty() { Ok(()) } else { Err(ConfigError(errors)) }
+    }
+
     /// Returns the component that requests backups to the object store: on an operator's command, before a
     /// shutdown and before a topic is deleted.
     pub(crate) const fn backups(&self) -> &Arc<BackupRequests> {

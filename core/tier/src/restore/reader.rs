@@ -160,10 +160,10 @@ impl<'a> PartitionObjectReader<'a> {
 
     /// Passes the batches of each intact chunk under `pointer` to `replay`, in order. An error of `replay` counts as
     /// damage to that chunk.
-    pub(super) async fn replay_log(
+    pub(super) async fn replay_log<E: ToString>(
         &mut self,
         pointer: &ManifestPointer,
-        mut replay: impl FnMut(&Bytes) -> Result<(), String>,
+        mut replay: impl FnMut(&Bytes) -> Result<(), E>,
     ) -> Result<(), StoreError> {
         if let Some(id) = pointer.manifest
             && let Some(manifest) = self.manifest(id, pointer).await?
@@ -173,7 +173,11 @@ impl<'a> PartitionObjectReader<'a> {
                     && let Some(batches) = self.verified_batches(&entry).await?
                     && let Err(reason) = replay(&batches)
                 {
-                    self.record_damage(entry.name(self.partition), entry.start..entry.end, reason);
+                    self.record_damage(
+                        entry.name(self.partition),
+                        entry.start..entry.end,
+                        reason.to_string(),
+                    );
                 }
             }
         }

@@ -178,7 +178,8 @@ impl LibrdkafkaWorkarounds {
 fn wake_if_still_open(broker: BrokerAccess, id: String, client: String, since: Timestamp) {
     broker.clone().spawn(async move {
         broker.clock().sleep(STUCK_AFTER).await;
-        let (access, key) = (broker.clone(), id.clone());
+        let access = broker.clone();
+        let key = id.clone();
         send_to_coordinator(
             &access,
             Operation::Write,

@@ -1,12 +1,10 @@
 //! Keeps a node from opening a port that undoes the security of its other ports.
 //!
 //! A node whose settings name no other node closes its peer port instead of refusing to start. Only the metadata can
-//! show that such a node has a cluster after all, so the start ends with [`PeerConfinement::check`].
+//! show that such a node has a cluster after all, so the start ends with `Node::check_confinement`.
 
 use super::peer_access::{LOGIN, TLS};
 use super::{ConfigError, HostPort, InitialController, ListenerAccessTable, NodeConfig, SettingUsage};
-use crate::node::Node;
-use crate::registration::is_only_broker;
 
 const OPEN_PEER_PORT: &str = "clients must authenticate, but anyone could join the cluster through the peer port: set \
     highwater.peer.tls=required or highwater.peer.login=required on all nodes. To leave the port open, set \
@@ -17,17 +15,7 @@ const UNADVERTISED_PEER_PORT: &str = "this node's cluster has other nodes, but i
 /// The restrictions of a peer port that only a node without a cluster can work with. Each is the text of the error
 /// for a node that has a cluster.
 #[derive(Debug)]
-pub struct PeerConfinement(Vec<String>);
-
-impl PeerConfinement {
-    /// Fails if the peer port is restricted, and `node` shares its cluster with other nodes.
-    pub fn check(self, node: &Node) -> Result<(), ConfigError> {
-        let voters = node.controller().voters();
-        let is_alone =
-            voters.iter().map(|(id, _)| id).eq([node.id()]) && is_only_broker(&node.image(), node.id());
-        if is_alone || self.0.is_empty() { Ok(()) } else { Err(ConfigError(self.0)) }
-    }
-}
+pub struct PeerConfinement(pub(crate) Vec<String>);
 
 impl NodeConfig {
     /// Prepares the ports of a node that is about to start. `initial_controllers` are those from the command line.

@@ -3,7 +3,7 @@
 //!
 //! Also recognizes the settings of a Kafka cluster with ZooKeeper, whose brokers would not find each other.
 
-use super::{NodeConfig, toml_file};
+use super::{ConfigError, NodeConfig, toml_file};
 use std::path::Path;
 
 impl NodeConfig {
@@ -12,7 +12,7 @@ impl NodeConfig {
     ///
     /// The usual settings of a single broker pass: the explicit id 1, which at most one broker of a cluster can
     /// have, and one replica for the offsets topic.
-    pub fn check_needs_no_zookeeper(&self) -> Result<(), String> {
+    pub fn check_needs_no_zookeeper(&self) -> Result<(), ConfigError> {
         let has_value = |name: &str, value: &str| {
             self.origins.contains_key(name) && self.fixed.get(name).is_some_and(|text| text == value)
         };
@@ -20,11 +20,13 @@ impl NodeConfig {
             && has_value("offsets.topic.replication.factor", "1");
         let knows_controllers = !self.voters.is_empty() || !self.bootstrap_servers.is_empty();
         match self.origins.get(ZOOKEEPER) {
-            Some(origin) if !is_single && !knows_controllers && !has_value(ZOOKEEPER, "") => Err(format!(
-                "{origin}: Highwater does not use ZooKeeper, so each broker would become a cluster of its own. Remove \
+            Some(origin) if !is_single && !knows_controllers && !has_value(ZOOKEEPER, "") => {
+                Err(ConfigError(vec![format!(
+                    "{origin}: Highwater does not use ZooKeeper, so each broker would become a cluster of its own. Remove \
                  {ZOOKEEPER}. If there are several brokers, give each the same controller.quorum.voters=ID@HOST:PORT,... \
                  with the ports of highwater.peer.listener (9192 in the container image)"
-            )),
+                )]))
+            }
             _ => Ok(()),
         }
     }

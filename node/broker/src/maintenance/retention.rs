@@ -92,7 +92,8 @@ impl RetentionRounds {
             if !take(&mut self.is_due) && !is_awaited {
                 return None;
             }
-            let (now, time) = (shell.clock.mono(), shell.clock.ageing_time());
+            let now = shell.clock.mono();
+            let time = shell.clock.ageing_time();
             let interval =
                 positive_duration(context.view.broker_config().offsets.retention_check_interval_ms);
             if !is_awaited
@@ -103,7 +104,8 @@ impl RetentionRounds {
             }
             let (sender, receiver) = oneshot::channel();
             let notifier = shell.rolled.notifier().clone();
-            (self.surveyed_at, self.pending) = (now, Some(receiver));
+            self.surveyed_at = now;
+            self.pending = Some(receiver);
             survey_cluster(context, move |surveys| {
                 // The node may have stopped.
                 let _ = sender.send(surveys);
@@ -128,7 +130,8 @@ impl RetentionRounds {
     ) {
         warn_of_future_timestamps(partitions, context.shell.clock.timestamp());
         let RetentionRound(Some(surveys)) = round else { return delete() };
-        let (image, status) = (context.view.image(), &context.shell.retention);
+        let image = context.view.image();
+        let status = &context.shell.retention;
         let logs =
             Arc::new(SortedMap::from_iter(surveys.iter().flat_map(|survey| survey.logs.iter().copied())));
         for coordinator in replicas_of(&context.view, OFFSETS_TOPIC) {
@@ -177,7 +180,8 @@ impl RetentionRounds {
         surveys: &[GroupSurvey],
         delete: impl FnOnce(),
     ) {
-        let (time, mut read_budget) = (context.shell.clock.ageing_time(), HEADER_READS_MAX);
+        let time = context.shell.clock.ageing_time();
+        let mut read_budget = HEADER_READS_MAX;
         let positions = || surveys.iter().flat_map(|survey| &survey.positions);
         // A negative offset is no position.
         let led =
@@ -196,7 +200,8 @@ impl RetentionRounds {
             let count = |from, until| position.unfinished.count_within(from, until);
             let records = (count(checked, start) + count(start, new_start).min(backlog)).unsigned_abs();
             if records > 0 {
-                let (group, topic) = (position.group_id.as_str(), partition.topic());
+                let group = position.group_id.as_str();
+                let topic = partition.topic();
                 let partition = position.partition.partition.0;
                 tracing::warn!(group, %topic, partition, records, "records were deleted before the group had finished them");
                 *context.shell.retention.lock().expired_unread.entry(group.into()).or_default() += records;

@@ -24,7 +24,8 @@ pub(super) fn survey_cluster(
     context: &MaintenanceContext,
     on_complete: impl FnOnce(Vec<GroupSurvey>) + Send + 'static,
 ) {
-    let (image, shell) = (context.view.image(), &context.shell);
+    let image = context.view.image();
+    let shell = &context.shell;
     let collector = ResponseCollector::new();
     if image.topic(OFFSETS_TOPIC).or(image.topic(SHARE_STATE_TOPIC)).is_some() {
         let states = image.topics().flat_map(|topic| topic.partitions.values());

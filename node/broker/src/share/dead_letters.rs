@@ -150,13 +150,12 @@ pub(super) fn write(
 ) {
     if !config.has_dead_letters() {
         // The group has opted out since it gave these records up.
-        let (requests, remaining) = (requests.to_vec(), Vec::new());
         return on_result(Ok(DeadLetterWriteOutcome {
-            requests,
+            requests: requests.to_vec(),
             count: 0,
             skipped: 0,
             result: Ok(()),
-            remaining,
+            remaining: Vec::new(),
         }));
     }
     let topic = config.dead_letter_topic_for(&source.key.group_id, source.partition.topic());

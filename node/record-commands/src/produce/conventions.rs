@@ -85,7 +85,8 @@ impl Conventions {
         if let Some((part, schema)) =
             self.schemas.iter().find(|(part, _)| subject::lacks_schema_id(record, *part))
         {
-            let (name, flag) = (part.name(), super::schemas::subject_flag(*part));
+            let name = part.name();
+            let flag = super::schemas::subject_flag(*part);
             return Err(CliError::new(format!(
                 "its {name} has no schema, but the topic has {schema}, whose readers would fail\n  \
                  {flag} SUBJECT encodes JSON; --{name}-format raw sends the bytes as they are"

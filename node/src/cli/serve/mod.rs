@@ -343,7 +343,7 @@ async fn serve(
     ));
     admin.pages.running(broker.node(), broker.server(), peer_listener.local_addr());
     let serving = async {
-        if let Err(refusal) = confinement.check(broker.node()) {
+        if let Err(refusal) = broker.node().check_confinement(confinement) {
             return CliError::usage(refusal);
         }
         ready::registered(broker.node()).await;
