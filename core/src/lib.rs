@@ -65,7 +65,6 @@ pub mod retention;
 pub mod security;
 pub mod share;
 pub mod sorted;
-pub mod sync;
 pub mod text;
 pub mod tier;
 pub mod transport;

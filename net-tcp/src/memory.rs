@@ -9,7 +9,7 @@
 //! request at once does not queue after thousands that stalled in the middle of theirs. Stalled connections
 //! lose their reservations while others are waiting ([`crate::frame`]).
 
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -10,7 +10,7 @@ use crate::connection::{POLL_BYTES_MAX, yield_to_runtime};
 use crate::listener::Stream;
 use crate::reply::{FilePart, ReplyPart};
 use bytes::{Buf, Bytes};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;

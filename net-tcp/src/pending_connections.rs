@@ -6,7 +6,7 @@
 
 use crate::accepting::{ACCEPT_BACKOFF, AcceptFailure, AcceptLogLimiter};
 use crate::listener::Listen;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};

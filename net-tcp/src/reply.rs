@@ -4,8 +4,8 @@
 use crate::close::CloseReason;
 use crate::yield_policy::{WokenConnection, YieldPolicy};
 use bytes::{Buf, Bytes};
-use highwater_core::sync::{Mutex, MutexGuard};
 pub use highwater_core::transport::{FilePart, PayloadPart as ReplyPart};
+use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;

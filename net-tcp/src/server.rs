@@ -17,7 +17,7 @@ use crate::reply::{ConnectionSignal, ReplyQueue};
 use crate::service::{ConnCtx, ConnId, ConnInfo, Service};
 use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

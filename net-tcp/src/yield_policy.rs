@@ -10,7 +10,7 @@
 //!
 //! The wait always ends, because it ends when a [`WokenConnection`] is dropped, for whatever reason.
 
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::task::Waker;

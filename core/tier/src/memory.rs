@@ -3,7 +3,7 @@
 use crate::store::{LIST_PAGE_SIZE, ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::future::{Future, ready};
 use std::ops::Range;
 use std::pin::pin;

@@ -9,12 +9,12 @@ use crate::frames::FrameReader;
 use crate::stream::Stream;
 use bytes::Bytes;
 use highwater_core::cluster_control::{self, ControlOperation};
-use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::{
     ApiVersionsRequest, ClusterControlRequest, ClusterControlResponse, MirrorRequest, MirrorResponse,
     RestoreRequest, RestoreResponse, SchemaRegistryRequest, SchemaRegistryResponse,
 };
 use highwater_protocol::{ApiKey, EncodeError, ErrorCode, Message, Request, decode_response, request_frame};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;

@@ -13,13 +13,13 @@ use highwater_core::client::producer::{
 };
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Token};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::Instant as CoreInstant;
 use highwater_protocol::messages::{
     InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};

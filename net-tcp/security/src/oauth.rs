@@ -11,8 +11,8 @@ use highwater_core::security::sasl::{
     BearerValidator, BoundUsers, KEY_CLAIM, OAuthClaims, SigningKeyId, TokenRejection,
 };
 use highwater_core::security::{ListenerSettings, Secret, jaas};
-use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::Timestamp;
+use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use std::pin::Pin;
 use std::sync::Arc;

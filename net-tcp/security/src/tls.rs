@@ -8,7 +8,7 @@ use crate::store::{CertificateStore, KEY_STORE, TRUST_STORE};
 use crate::verifier::{HandshakeVerifier, check_host};
 use highwater_core::config::split_list;
 use highwater_core::security::{ClientAuth, ListenerSettings, Secret};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

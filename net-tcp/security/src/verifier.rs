@@ -6,7 +6,7 @@ use crate::signature::{SUPPORTED_ALGORITHMS, unsupported_key};
 use crate::tls::{NodeTrustPolicy, TlsContext, TlsRole};
 use crate::version1::{self, is_version1};
 use highwater_core::security::{ClientAuth, quoted};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key};

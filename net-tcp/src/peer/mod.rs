@@ -46,13 +46,13 @@ use highwater_client::Dial;
 use highwater_core::ids::BrokerId;
 use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::random::SplitMix64;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_core::transport::{
     CLUSTER_ID_BYTES_MAX, Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler,
     PeerIdentity, PeerStatus, PeerTransport, SendError, TrafficClass,
 };
 use link::{LinkCloseReason, LinkMessageSink};
+use parking_lot::Mutex;
 use peer_table::PeerTable;
 use queue::{OutgoingFrame, SendQueue};
 use std::fmt;

@@ -3,8 +3,8 @@
 
 use super::QueueLimits;
 use super::link::LinkCloseReason;
-use highwater_core::sync::Mutex;
 use highwater_core::transport::{Frame, PayloadPart, SendError};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};

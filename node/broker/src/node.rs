@@ -53,9 +53,9 @@ use highwater_core::metadata::{
 };
 use highwater_core::planted;
 use highwater_core::random;
-use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
 use highwater_protocol::BrokerFeatures;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

@@ -6,7 +6,7 @@
 use crate::runtime::blocking::run_blocking;
 use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedSet;
-use highwater_core::sync::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The logs that a node has yet to open while it already accepts clients.
@@ -55,7 +55,7 @@ impl OpeningLogs {
             run_blocking(|| {
                 let mut pending = self.pending.lock();
                 while is_blocked(&pending) {
-                    pending = self.changed.wait(pending);
+                    self.changed.wait(&mut pending);
                 }
             });
         }

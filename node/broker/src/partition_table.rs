@@ -7,9 +7,9 @@ use crate::opening_logs::OpeningLogs;
 use crate::partition::Partition;
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::topics::TopicRef;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::sync::Arc;
 
 /// The state of one partition replica in the [`PartitionTable`].

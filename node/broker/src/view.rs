@@ -10,7 +10,7 @@ use crate::runtime::clock::Clock;
 use highwater_core::config::{BrokerConfig, ConfigMap, ShareGroupConfig, TopicConfig};
 use highwater_core::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PlanContext};
-use highwater_core::sync::RwLock;
+use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;

@@ -6,8 +6,8 @@
 use crate::AbortOnDrop;
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_mirror::message::{MirrorRejection, STILL_READING};
+use parking_lot::Mutex;
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;

@@ -48,12 +48,12 @@ pub use host::MirrorHost;
 
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, PlanContext, Record};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_core::transport::PendingRequests;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{MirrorBrokerReply, MirrorRejection, decode_client_settings};
 use highwater_mirror::selection::MirrorSelection;
 use highwater_protocol::ErrorCode;
+use parking_lot::Mutex;
 use source::SourceClient;
 use std::fmt;
 use std::pin::Pin;

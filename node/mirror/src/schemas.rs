@@ -10,7 +10,6 @@ use crate::{MirrorRun, MirrorService};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{MetadataImage, Mirror};
-use highwater_core::sync::Mutex;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{MirrorRejection, decode_client_settings};
 pub use highwater_mirror::ownership::TargetTopics;
@@ -26,6 +25,7 @@ use highwater_mirror::schema_deletions::{
 pub use highwater_mirror::schema_levels::{CopiedLevels, LevelDifference, LevelDifferenceCause, ScopeLevel};
 use highwater_mirror::selection::is_topic_left_out;
 use highwater_mirror::source_damage::SourceDamage;
+use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;

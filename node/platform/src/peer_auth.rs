@@ -23,9 +23,9 @@ use highwater_core::security::scram::{ClientFirstMessage, Hash, ScramCredential}
 use highwater_core::security::{
     Authorizer, ListenerSettings, Secret, SecurityMetadata, is_placeholder, jaas, quoted,
 };
-use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_security::MaybeTlsStream;
+use parking_lot::Mutex;
 use std::io;
 use std::sync::Weak;
 use std::time::Duration;

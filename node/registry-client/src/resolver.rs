@@ -2,8 +2,8 @@
 
 use crate::cache::{Cache, Key, Resolution, ResolvedSchema};
 use crate::{RecordPart, Registry, RegistryError, Unregistered};
-use highwater_core::sync::Mutex;
 use highwater_schema::frame::SchemaId;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

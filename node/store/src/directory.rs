@@ -6,10 +6,10 @@
 use crate::runtime::StoreRuntime;
 use crate::{READ_BYTES_MAX, already_exists_error, permanent_error, too_large_error, transient_error};
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
 use highwater_tier::backup::BACKUPS_PREFIX;
 use highwater_tier::ownership::MARKERS_PREFIX;
 use highwater_tier::store::{LIST_PAGE_SIZE, ListedObject, Store, StoreError, StoreFuture};
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::{self, DirBuilder, File};

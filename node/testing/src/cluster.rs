@@ -5,7 +5,7 @@ use crate::nodes::host::Host;
 use crate::sweep::{Link, Report};
 use crate::world::TestResult;
 use crate::{Error, Expectation, Fault, Options, Record, RecordPosition, Setup, StoredRecord, World, http};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;

@@ -8,7 +8,7 @@ use crate::shared::rng::Rng;
 use crate::shared::scenario::{ReconfigurationKind, Scenario};
 use crate::shared::tier::{SharedStore, SimStore, StoreClient, StoreClock, StoreFaults, StoreOutage};
 use highwater_core::sorted::SortedSet;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use highwater_broker::maintenance::checkpoints::LAST_RUN_TIME_KEY;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 /// An in-memory `MetaStore`, the key-value store for a node's data that can be rebuilt from the logs. Like a
 /// disk, the store survives restarts of the simulated node.

@@ -11,8 +11,8 @@ use highwater_broker::storage::log::{
 };
 use highwater_core::batch::{BatchBuilder, Codec, stamp};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
+use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 

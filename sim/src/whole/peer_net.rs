@@ -11,11 +11,11 @@ use crate::shared::rng::Rng;
 use highwater_broker::peers::{OpenPeers, PeersSetup};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_core::transport::{
     FRAME_LENGTH_BYTES, Frame, FrameFormat, LinkEvent, PeerAddress, PeerHandler, PeerIdentity, PeerTransport,
     SendError, TrafficClass,
 };
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::{Arc, Weak};

@@ -245,11 +245,9 @@ fn unsafe_lives_in_one_file() {
 }
 
 #[test]
-fn only_the_lock_wrappers_handle_poisoning() {
-    let owners = ["core/src/sync.rs", "node/broker/src/runtime/cell.rs"];
-    let is_other =
-        |s: &SourceFile| is_production(s, &["core", "net-tcp", "node", "sim"]) && !owners.contains(&&*s.path);
-    assert_none("use the locks of highwater_core::sync", &find_violations(is_other, &["PoisonError"]));
+fn no_code_handles_poisoning() {
+    let is_checked = |s: &SourceFile| is_production(s, &["core", "net-tcp", "node", "sim"]);
+    assert_none("use the locks of parking_lot", &find_violations(is_checked, &["PoisonError"]));
 }
 
 #[test]

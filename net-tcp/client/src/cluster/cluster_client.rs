@@ -8,15 +8,14 @@ use crate::waits::{Awaited, Wait};
 use crate::{ClientError, ClientFuture, ClientOptions, Connection, Dial};
 use highwater_core::coordinator::internal_topics::key_type;
 use highwater_core::ids::{BrokerId, LeaderEpoch, PartitionIndex};
-use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::{
     FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use highwater_protocol::{ErrorCode, Request, Uuid};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -64,9 +63,7 @@ pub(crate) struct ClusterClient {
 /// The configuration and mutable state that all clones of a `ClusterClient` share.
 #[derive(Debug)]
 struct ClusterClientInner {
-    /// Opens broker connections. The `AssertUnwindSafe` wrapper ensures that the unwind safety of a
-    /// `Cluster<D>` depends only on `D`.
-    dial: AssertUnwindSafe<Arc<dyn DynDial>>,
+    dial: Arc<dyn DynDial>,
     options: ClusterOptions,
     bootstrap: Vec<BrokerAddress>,
     state: Mutex<ClusterState>,
@@ -78,7 +75,6 @@ impl ClusterClient {
         bootstrap: Vec<BrokerAddress>,
         options: ClusterOptions,
     ) -> Self {
-        let dial = AssertUnwindSafe(dial);
         Self { inner: Arc::new(ClusterClientInner { dial, options, bootstrap, state: Mutex::default() }) }
     }
 

@@ -5,7 +5,7 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_broker::security::{HttpLogin, UiIdentity};
 use highwater_client::random_text;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! A snapshot that many subscribers share. One task refreshes it periodically, but only while it has subscribers.
 
-use highwater_core::sync::Mutex;
 use highwater_net_tcp::contain_task;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -52,7 +52,6 @@ use crate::security::{ConnectionPermissions, STALE_METADATA_REASON, SaslSession,
 use highwater_core::fetch::QuotaTurns;
 use highwater_core::security::{ANONYMOUS, NODE};
 use highwater_core::share::ShareSessionKey;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::{
@@ -66,6 +65,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{
     ApiKey, BrokerFeatures, ErrorCode, Reader, RequestBody, ResponseHeader, api_versions_response,
 };
+use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -18,7 +18,6 @@ use highwater_core::replica::Isolation;
 use highwater_core::security::Resource;
 use highwater_core::share::BacklogOffsets;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -28,6 +27,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 use highwater_tier::cold::{ColdReadGoal, TimeSearch};
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 

@@ -20,7 +20,6 @@ use crate::view::NodeView;
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_core::security::NODE;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_mirror::selection::auto_creation_refusal;
 use highwater_net_tcp::{ConnId, ConnInfo};
@@ -29,6 +28,7 @@ use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
     FindCoordinatorRequest,
 };
+use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

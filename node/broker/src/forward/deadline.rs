@@ -8,9 +8,9 @@ use super::rejection::RequestRejection;
 use super::responder::Responder;
 use crate::runtime::timers::DeadlineHandler;
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::{Reader, RequestBody};
+use parking_lot::Mutex;
 use std::time::Duration;
 
 /// How long a read-only query (DescribeQuorum) waits for the active controller. The timeout is short because

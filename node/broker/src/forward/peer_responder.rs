@@ -6,8 +6,8 @@ use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
-use highwater_core::sync::Mutex;
 use highwater_core::transport::{ClockReading, Frame, FrameKind, TrafficClass};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 

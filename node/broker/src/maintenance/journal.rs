@@ -5,7 +5,7 @@ use crate::runtime::background::BackgroundWorker;
 use crate::runtime::clock::Clock;
 use crate::storage::log::{Journal, JournalCheckpointer, JournalConfig};
 use highwater_core::config::BrokerConfig;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -30,7 +30,6 @@ use highwater_core::random::{self, SplitMix64};
 use highwater_core::replica::{CopyPosition, CopyRequest};
 use highwater_core::retention::RetentionLimits;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Now;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_mirror::copy::TargetLogs;
@@ -43,6 +42,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 use highwater_tier::cold::{ColdFindResult, ColdReadGoal};
+use parking_lot::Mutex;
 use share::ShareOffsetCopier;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -43,7 +43,7 @@ use crate::tiering::{BackupRequests, Bucket, StoreMaintenance, StoreTasks, Uploa
 use crate::view::NodeView;
 use highwater_core::fetch::FetchSessionLimits;
 use highwater_core::random;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //! (librdkafka#5511). That workaround watches for the query, so that it spares a producer that is merely slow.
 
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -6,9 +6,9 @@
 //! their connections when other reads have waited too long for memory.
 
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_net_tcp::ReplyQueue;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::{Arc, Weak};
 

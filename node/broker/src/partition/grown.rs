@@ -5,7 +5,7 @@ use super::Partition;
 use crate::runtime::background::WorkerNotifier;
 use crate::storage::log::FileRegion;
 use highwater_core::ids::Offset;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Weak;
 
 /// The queue of partitions whose logs have grown by [`GrownPartitions::bytes_min`] bytes. The maintenance

@@ -75,9 +75,9 @@ use highwater_core::planted;
 use highwater_core::replica::{
     Acks, ActiveProducer, EpochEnd, ProduceError, ProduceResult, Replica, ReplicaInput, ReplicaReply,
 };
-use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
+use parking_lot::{Mutex, RwLock};
 use state::LockedPartitionState;
 use std::fmt;
 use std::io;

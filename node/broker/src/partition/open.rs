@@ -15,10 +15,10 @@ use highwater_core::replica::{
     CorruptLog, DurableBatchEnds, EpochStart, LeaderEpochIndex, LostOffsets, Producers, RecoveredLog,
     Replica, ReplicaInput, ReplicaRecovery,
 };
-use highwater_core::sync::RwLock;
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use highwater_core::{guard, planted};
+use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;

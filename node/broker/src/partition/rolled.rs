@@ -3,7 +3,7 @@
 
 use super::Partition;
 use crate::runtime::background::WorkerNotifier;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Weak;
 
 /// The queue of partitions that rolled a segment since their last checkpoint. As in Kafka, the maintenance

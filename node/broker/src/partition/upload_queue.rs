@@ -3,8 +3,8 @@
 use super::Partition;
 use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

@@ -3,8 +3,8 @@
 use crate::runtime::clock::Clock;
 use highwater_core::ageing::ClockReport;
 use highwater_core::ids::BrokerId;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::time::Duration;
 
 /// How long a disagreement lasts before it is logged. A correct clock has no majority either, for as long as the

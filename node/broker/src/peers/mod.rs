@@ -32,13 +32,13 @@ use highwater_core::ids::BrokerId;
 use highwater_core::metadata::BrokerRegistration;
 use highwater_core::quorum::AddressListing;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::time::Instant;
 use highwater_core::transport::{
     ClusterCall, Frame, FrameKind, LinkEvent, LocalPeer, PEER_LISTENER, PayloadPart, PeerAddress,
     PeerHandler, PeerIdentity, PeerStatus, PeerTransport, SendError, TrafficClass,
 };
 use highwater_net_tcp::peer::PeerCounters;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde::de::DeserializeOwned;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -5,7 +5,7 @@ use super::BrokerMembership;
 use crate::storage::log::DataDir;
 use crate::view::NodeView;
 use highwater_core::metadata::peer::BrokerRequestBody;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 
 /// The state of a broker's reports. Its methods wait for the disk.
 #[derive(Debug, Default)]

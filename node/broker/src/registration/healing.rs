@@ -20,7 +20,7 @@ use highwater_core::ids::BrokerId;
 use highwater_core::metadata::peer::{BROKER_MESSAGE_ITEMS_MAX, BrokerRequestBody};
 use highwater_core::metadata::{MetadataImage, Record, RetentionFloor};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

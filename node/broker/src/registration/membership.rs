@@ -22,10 +22,10 @@ use highwater_core::registration::{
     BrokerLifecycle, LifecycleConfig, LifecycleEffect, LifecycleInput, RegistrationState,
 };
 use highwater_core::replica::LogSummary;
-use highwater_core::sync::Mutex;
 use highwater_core::tier::PointerProposal;
 use highwater_core::time::{ArmedDeadline, Instant};
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use highwater_core::ids::ProducerId;
 use highwater_core::metadata::ProducerIdBlock;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 
 /// The pool requests the next block when fewer than this many producer ids remain.

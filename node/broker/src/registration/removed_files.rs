@@ -7,8 +7,8 @@ use crate::storage::log::DataDir;
 use crate::view::NodeView;
 use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedSet;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::io;
 use std::time::Duration;
 

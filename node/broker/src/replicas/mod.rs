@@ -24,9 +24,9 @@ use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareState
 use highwater_core::coordinator::{Coordinators, create_coordinators};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataChanges, MetadataImage, PartitionState, Record, Topic};
-use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
 pub(crate) use offset_rewind::OffsetRewinder;
+use parking_lot::Mutex;
 use reopening::ReopenedLogs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

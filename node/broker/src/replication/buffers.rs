@@ -2,7 +2,7 @@
 //! before the kernel fills it.
 
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -17,10 +17,10 @@ use highwater_core::replica::{
     ReplicaFetch, ReplicaFetchReply, ReplicaFetcher,
 };
 use highwater_core::sorted::SortedSet;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::time::from_millis;
 use highwater_core::transport::{Frame, FrameKind, LinkEvent, TrafficClass};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};

@@ -11,7 +11,7 @@ use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::peer::{AlterPartition, AlterPartitionRejection, AlteredPartition};
 use highwater_core::registration::isr;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};

@@ -25,10 +25,10 @@ use highwater_core::replica::{
     PartitionFetchReply, REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
     ReplicaSessionConfig, SessionRejection,
 };
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::time::from_millis;
 use highwater_core::transport::{FRAME_PARTS_MAX, Frame, FrameKind, PayloadPart, TrafficClass};
+use parking_lot::Mutex;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};

@@ -8,7 +8,7 @@ use crate::requests::listing::PartitionSummary;
 use crate::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 

@@ -11,8 +11,8 @@ use highwater_core::healing::HealingQuota;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quota::ReplicationQuota;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// A broker's two replication throttles, for its leaders and for its followers.

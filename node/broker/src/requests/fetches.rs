@@ -9,9 +9,9 @@ use highwater_core::fetch::{
     FetchPartition, FetchSessionCache, FetchSessionLimits, SessionRequest, TopicKey,
 };
 use highwater_core::ids::{PartitionIndex, Token};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::{Arc, Weak};
 

@@ -4,9 +4,9 @@
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_net_tcp::ReplyQueue;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -3,9 +3,9 @@
 
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_mirror::readers::{FetchActivity, TopicReader};
+use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

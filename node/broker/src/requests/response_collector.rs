@@ -5,8 +5,8 @@
 //! delivered with `complete`. The response is finished exactly once.
 
 use crate::runtime::timers::{DeadlineHandler, Timers};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::{Arc, Weak};
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use highwater_core::batch::{
     BatchError, DecompressionScratch, ValidBatch, ValidationRules, validate_borrowing,
 };
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 
 /// A pool of idle scratch buffers and decoders for validating compressed batches.
 #[derive(Debug, Default)]

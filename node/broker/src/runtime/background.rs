@@ -6,7 +6,7 @@
 //! use the same workers.
 
 use super::clock::Clock;
-use highwater_core::sync::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread;
@@ -65,10 +65,10 @@ impl WorkerNotifier {
     fn wait_blocking(&self, timeout: Option<Duration>) {
         let mut is_notified = self.0.is_notified.lock();
         if !*is_notified {
-            is_notified = match timeout {
-                Some(duration) => self.0.thread.wait_timeout(is_notified, duration),
-                None => self.0.thread.wait(is_notified),
-            };
+            match timeout {
+                Some(duration) => _ = self.0.thread.wait_for(&mut is_notified, duration),
+                None => self.0.thread.wait(&mut is_notified),
+            }
         }
         *is_notified = false;
     }

@@ -105,11 +105,6 @@ impl<T> Drop for CellLockGuard<'_, T> {
     }
 }
 
-// As with the standard mutex, poisoning hides the state that a panic has left. The stable types that contain a cell
-// inherit these traits.
-impl<T> std::panic::UnwindSafe for CellLock<T> {}
-impl<T> std::panic::RefUnwindSafe for CellLock<T> {}
-
 impl<T> Deref for CellLockGuard<'_, T> {
     type Target = T;
 

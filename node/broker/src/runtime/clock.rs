@@ -9,9 +9,9 @@ use highwater_core::ageing::{
     ClockAgreement, ClockEvent, ClockJump, ClockJumpDetector, ClockReport, PeerClocks,
 };
 use highwater_core::ids::BrokerId;
-use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::millis;
 use highwater_core::time::{Instant, Now, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -3,8 +3,8 @@
 use super::clock::Clock;
 use super::latency::LatencyHistogram;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_protocol::ApiKey;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 

@@ -2,7 +2,7 @@
 //! job while it holds a lock.
 
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
     use crate::runtime::background::BackgroundWorker;
     use crate::runtime::clock::FastForward;
-    use highwater_core::sync::Mutex;
+    use parking_lot::Mutex;
 
     type FinishedTasks = Arc<Mutex<Vec<(&'static str, Result<(), TaskAborted>)>>>;
 

@@ -5,8 +5,8 @@
 //! fires. Deadlines are never cancelled: an owner ignores a call that it no longer needs.
 
 use crate::runtime::clock::Clock;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;

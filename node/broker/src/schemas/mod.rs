@@ -32,12 +32,12 @@ use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_SCHEMAS};
 use highwater_core::security::anonymous::HttpApi;
 use highwater_core::security::{ANONYMOUS, NODE, Operation, Resource};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::{FrameKind, PendingRequests};
 use highwater_registry::{
     RegistryApiError, RegistryErrorCode, RegistryRequest, RegistryResponse, SubjectPermissions,
 };
+use parking_lot::Mutex;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

@@ -8,8 +8,8 @@ use highwater_core::security::ListenerSettings;
 use highwater_core::security::sasl::{
     BearerValidator, BoundUsers, OAuthClaims, SigningKeyId, TokenRejection,
 };
-use highwater_core::sync::RwLock;
 use highwater_core::time::Timestamp;
+use parking_lot::RwLock;
 use std::sync::Arc;
 
 /// Returns the flag that announces this node's value, if it has one.

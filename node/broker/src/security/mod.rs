@@ -33,7 +33,7 @@ use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::Hash;
 use highwater_core::security::{ANONYMOUS, Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use revocation::{AccountStatus, ActiveAccounts, AuthenticatedAccount, UserPasswords};
 use std::net::IpAddr;
 use std::sync::Arc;

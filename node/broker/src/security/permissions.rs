@@ -4,7 +4,7 @@ use super::NodeSecurity;
 use highwater_core::planted;
 use highwater_core::security::{AclSubject, Acls, Authorizer, Operation, Resource, ResourceType};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};

@@ -29,10 +29,10 @@ use highwater_core::share::{
     Acknowledgement, AcknowledgementError, AcquireLimits, AcquiredRange, DeadLetterRequest, HolderId,
     SharePartitionInput, ShareStats, StateRevision,
 };
-use highwater_core::sync::Mutex;
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{ColdLog, ColdReadError, ColdReadGoal, ColdReadRange, TimeSearch};
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
 /// The callback that learns whether a share group member's acknowledgements were accepted and persisted.

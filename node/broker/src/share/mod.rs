@@ -28,10 +28,10 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::planted;
 use highwater_core::share::{EndedShareSession, ShareSessionContext, ShareSessionKey, ShareSessions};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::Uuid;
 use highwater_protocol::topics::TopicRef;
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 

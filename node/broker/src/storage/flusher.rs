@@ -17,7 +17,7 @@ use crate::storage::bulk_flushes::{BulkFlush, BulkFlushes};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted, WritebackWorker};
 use crate::storage::log::{DataDir, FileRegion, FlushJob, FlushTicket, LogStartTicket, RecoveryPoints};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;

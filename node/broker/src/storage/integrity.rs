@@ -3,8 +3,8 @@
 use highwater_core::ids::TopicPartition;
 use highwater_core::replica::LostRange;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 /// A node's counters of log damage and scrubbing, and the offset ranges that are lost in each partition.

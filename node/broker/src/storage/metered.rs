@@ -13,8 +13,8 @@ use super::disk::{
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::clock::Clock;
 use crate::runtime::latency::LatencyHistogram;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::Path;

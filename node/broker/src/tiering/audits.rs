@@ -4,13 +4,13 @@ use super::store_maintenance::StoreMaintenance;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Instant;
 use highwater_tier::control::{BackupOverview, LostOffsetRange, MissingObject};
 use highwater_tier::garbage::{self, LostObject, PartitionAudit};
 use highwater_tier::names::ObjectKind;
 use highwater_tier::store::{Store, StoreError};
+use parking_lot::Mutex;
 use std::ops::Range;
 
 /// The maximum number of one partition's missing objects that a reply lists.

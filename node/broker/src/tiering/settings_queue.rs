@@ -1,6 +1,6 @@
 //! Keeps changes of settings in their order of arrival while some of them wait for a backup.
 
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// A queue in which each change waits for its predecessor. Unlike with an asynchronous mutex, a change has its

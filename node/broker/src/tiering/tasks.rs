@@ -1,7 +1,7 @@
 //! Tracks the tasks that use the object store, so that a node can stop them before it releases its data
 //! directory.
 
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 /// The join handles of a node's tasks that use the object store.

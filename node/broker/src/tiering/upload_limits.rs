@@ -1,8 +1,8 @@
 //! The limits on chunk memory, concurrent requests and upload rate that a node's uploaders share.
 
 use highwater_core::config::TieringConfig;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

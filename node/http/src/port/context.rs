@@ -3,9 +3,9 @@
 use super::body::ChunkSource;
 use super::{Port, Service};
 use highwater_broker::security::HttpClient;
-use highwater_core::sync::Mutex;
 use highwater_net_tcp::PendingConnectionPermit;
 use hyper::http::Extensions;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 

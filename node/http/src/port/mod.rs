@@ -16,12 +16,12 @@ pub use web::serve_web;
 use body::ResponseBody;
 use highwater_broker::config::HttpAccess;
 use highwater_broker::security::HttpClient;
-use highwater_core::sync::Mutex;
 use highwater_net_tcp::{
     AcceptLogLimiter, Listen, PendingConnectionPermit, PendingConnections, Stream, contain_task,
 };
 use hyper::body::Incoming;
 use hyper::http::Extensions;
+use parking_lot::Mutex;
 use std::fmt;
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! A socket whose writes fail once the client has stopped reading.
 
 use super::{ConnectionContext, Profile, Socket};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;

@@ -11,10 +11,10 @@ use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, MembershipOpti
 use highwater_command_support::connect::reach;
 use highwater_command_support::output::note;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_operations::client::{Client, Route};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! queued. The writer counts those that overflow the queue or fail to write, and reports the gap as soon as it can.
 
 use super::LogFormat;
-use highwater_core::sync::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -151,7 +151,7 @@ impl LogOutput {
             if left.is_zero() {
                 return;
             }
-            queue = self.shared.changed.wait_timeout(queue, left);
+            self.shared.changed.wait_for(&mut queue, left);
         }
     }
 
@@ -188,7 +188,7 @@ impl LogOutput {
     fn next_text(&self) -> Vec<u8> {
         let mut queue = self.queue();
         while queue.text.is_empty() {
-            queue = self.shared.changed.wait(queue);
+            self.shared.changed.wait(&mut queue);
         }
         queue.writing = queue.text.len();
         std::mem::take(&mut queue.text)

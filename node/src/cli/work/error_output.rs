@@ -1,6 +1,6 @@
 //! Forwards the standard error of commands as it arrives, and retains the last lines of each command.
 
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Write};
 use std::sync::{Arc, mpsc};
 use std::thread;

@@ -1,6 +1,6 @@
 //! An HTTP test server on loopback that sends the same response to every request.
 
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::io::{self, BufRead, BufReader, Read, Write};

@@ -6,7 +6,7 @@ use highwater_broker::storage::disk::{
 };
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

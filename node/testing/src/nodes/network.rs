@@ -3,8 +3,8 @@
 use super::ClientRole;
 use highwater_client::Dial;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::Mutex;
 use highwater_net_tcp::Listen;
+use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use crate::service::Services;
 use crate::timeline::{Fact, Journal, Lane, Schemas};
 use crate::world::TestRegistry;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -13,7 +13,7 @@ use highwater_broker::storage::disk::{
 };
 use highwater_core::random::SplitMix64;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, IoSlice};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::store::{SimStore, StoreRequest, StoreResponse};
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
 use highwater_tier::store::{ListedObject, Store, StoreFuture};
+use parking_lot::Mutex;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::pin::Pin;

@@ -2,8 +2,8 @@
 
 use crate::shared::tier::StoreClient;
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
 use highwater_tier::store::{ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
+use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

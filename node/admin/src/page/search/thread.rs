@@ -1,8 +1,8 @@
 //! The thread that runs all searches of a node. Searches therefore use at most one core, and block neither the admin
 //! port nor the broker.
 
-use highwater_core::sync::Mutex;
 use highwater_net_tcp::contain_task;
+use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

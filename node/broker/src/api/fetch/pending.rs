@@ -20,10 +20,10 @@ use highwater_core::cell::{
 use highwater_core::fetch::{FetchPartition, FetchSlot, QuotaTurns, ReadLimit, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::replica::{ConsumerFetchParams, FetchBounds};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{ColdLog, ReaderId};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 

@@ -11,9 +11,9 @@ use highwater_core::fetch::{
     FetchPartition, ReaderProgress, RecheckCause, STALL_SWEEP_INTERVAL, SentBatches, TopicKey,
 };
 use highwater_core::ids::{PartitionIndex, TopicId};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
+use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 

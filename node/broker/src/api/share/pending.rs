@@ -15,9 +15,9 @@ use highwater_core::config::ShareOffsetReset;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::TopicPartition;
 use highwater_core::share::{AcquireLimits, AcquiredRange, HolderId};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
 /// A ShareFetch request that awaits its response. Its connection keeps it alive; share partitions and timers

@@ -23,7 +23,7 @@ use super::{
 use crate::runtime::background::WorkerNotifier;
 use highwater_core::config::BrokerConfig;
 use highwater_core::random::SplitMix64;
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;

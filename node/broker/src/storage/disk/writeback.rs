@@ -18,7 +18,7 @@ use super::device::DeviceStats;
 use super::queue_limit::{QUEUE_BYTES_MAX, QueueLimit};
 use super::{DirtyMemory, Disk, DiskFile};
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
 use std::path::Path;

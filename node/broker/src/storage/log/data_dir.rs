@@ -20,8 +20,8 @@ use highwater_core::ids::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::planted;
 use highwater_core::sorted::SortedSet;
-use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::time::Timestamp;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};

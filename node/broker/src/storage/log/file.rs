@@ -10,7 +10,7 @@ use super::loaded_ranges::{LOADED_BYTES_MIN, LoadedRange, LoadedRanges};
 use super::sync_status::SyncStatus;
 use super::verification::FileVerification;
 use crate::storage::disk::{Disk, DiskFile, OpenMode, Submitted, read_exact_at, with_uncached_reads};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::BorrowedFd;

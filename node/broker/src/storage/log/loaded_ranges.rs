@@ -6,7 +6,7 @@
 
 use super::SegmentFile;
 use crate::runtime::os;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Weak};

@@ -11,8 +11,8 @@ use crate::runtime::background::Workers;
 use crate::storage::disk::{Disk, OpId, Submitted, WritebackWorker};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ use highwater_core::metadata::strays::{
     LeaderWatch, LogProvenance, StrayId, StrayLog, StrayVerdict, is_adopted_in,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};

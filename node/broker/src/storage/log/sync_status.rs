@@ -6,7 +6,7 @@
 
 use crate::storage::disk::Submitted;
 use highwater_core::guard;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io;
 
 /// The outcome of a file's earlier syncs.

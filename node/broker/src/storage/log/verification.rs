@@ -22,7 +22,7 @@ use super::index::{SavedSpans, SpanCheck, SpanCursor};
 use super::scan::{BatchFault, BatchScanner, ScannedBatch};
 use crate::storage::disk::DiskFile;
 use highwater_core::ids::{LeaderEpoch, Offset};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

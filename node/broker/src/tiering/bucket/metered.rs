@@ -2,11 +2,11 @@
 
 use crate::runtime::clock::Clock;
 use bytes::Bytes;
-use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_tier::names::TOPICS_PREFIX;
 use highwater_tier::probe::PROBE_OBJECT;
 use highwater_tier::store::{ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
+use parking_lot::Mutex;
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use highwater_broker::requests::pauses::QuotaPayer;
 use highwater_core::security::ANONYMOUS;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
 use highwater_rest::{RestApiError, RestErrorCode};
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// A key-bound token gets its user's limit divided by this. Such tokens run on untrusted devices, and two of them must

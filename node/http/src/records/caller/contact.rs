@@ -3,8 +3,8 @@
 
 use highwater_broker::node::Node;
 use highwater_core::security::Authorizer;
-use highwater_core::sync::Mutex;
 use highwater_rest::{RestApiError, RestErrorCode};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;

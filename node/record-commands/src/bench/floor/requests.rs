@@ -5,7 +5,6 @@ use super::log::{FileRange, Log};
 use bytes::Bytes;
 use highwater_client::offsets::EARLIEST;
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Condvar, Mutex};
 use highwater_protocol::fetch::{FetchResponseWriter, FetchView};
 use highwater_protocol::messages::{
     ApiVersionsResponse, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -19,6 +18,7 @@ use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{
     ApiKey, BrokerFeatures, ErrorCode, IncomingRequest, RequestBody, ResponseHeader, api_versions_response,
 };
+use parking_lot::{Condvar, Mutex};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -118,7 +118,7 @@ impl Floor {
                 break found;
             }
             *waiting += 1;
-            waiting = self.appended.wait_timeout(waiting, left);
+            self.appended.wait_for(&mut waiting, left);
             *waiting -= 1;
         };
         drop(waiting);

@@ -40,7 +40,7 @@ impl Record {
 
 /// The HTTP addresses of the nodes. A node's address may change when it restarts.
 #[derive(Clone, Default)]
-struct Addresses(Arc<highwater_core::sync::Mutex<Vec<String>>>);
+struct Addresses(Arc<parking_lot::Mutex<Vec<String>>>);
 
 impl Addresses {
     fn of(cluster: &DevCluster) -> Self {

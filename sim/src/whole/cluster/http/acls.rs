@@ -5,8 +5,8 @@ use super::model::HttpModel;
 use super::{GUEST, READER, RIDER, WRITER};
 use crate::whole::client::{RequestTarget, SimClient, SimWorld};
 use highwater_core::security::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use highwater_core::sync::Mutex;
 use highwater_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
 const RESOURCE_TYPES: [ResourceType; 2] = [ResourceType::Topic, ResourceType::Group];

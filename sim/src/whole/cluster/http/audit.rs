@@ -5,7 +5,7 @@ use super::{GROUPS, HttpRun, PARTITIONS};
 use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::workload::group::fetch_committed_offsets;
 use crate::whole::workload::reading::{LATEST, list_offset, read_from};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

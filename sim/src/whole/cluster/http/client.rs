@@ -6,7 +6,7 @@ use super::model::{HttpModel, Verdict};
 use crate::shared::rng::Rng;
 use crate::whole::client::{CLIENTS_HOST, SimWorld};
 use crate::whole::network::SimDial;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,7 +22,7 @@ use crate::shared::scenario::{
 use crate::whole::client::{SimClient, SimWorld};
 use crate::whole::client_host::ClientHost;
 use crate::whole::workload::{RunningWorkload, acl_clients, schemas};
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use round::{Round, RoundOrigin};
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::whole::history::MirrorTotals;
 use bytes::Bytes;
 use highwater_core::security::Acl;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_core::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt::Display;
 use std::sync::Arc;
 

@@ -23,7 +23,7 @@ use files::JournalFiles;
 use highwater_core::ids::TopicPartition;
 use highwater_core::journal::{JournalEntry, JournalFrame, JournalRing, JournalState, LogPosition};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::Mutex;
+use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
