@@ -1,4 +1,7 @@
 //! Differences that may be intended or harmful, and that only the operator can judge.
+//!
+//! Whatever a rehearsal may have left in the target is such a difference, so the promotion needs a decision on
+//! it.
 
 /// A kind of difference with which `mirror promote` proceeds only if `--accept` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

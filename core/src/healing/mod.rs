@@ -7,6 +7,8 @@
 //!
 //! A move is an ordinary reassignment with a [mark](crate::metadata::HealingMark). No plan is stored: each round
 //! derives all moves from the metadata, so a new controller continues where its predecessor stopped.
+//!
+//! Healing changes only the reassignments that carry its mark, never those of an operator.
 
 pub mod assignment;
 mod downtime;

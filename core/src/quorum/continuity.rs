@@ -7,6 +7,9 @@
 //!
 //! Only the leader of the request's epoch compares, because Raft guarantees that it has every committed record.
 //! Any other replica may simply lag.
+//!
+//! A node with records does not join a recovered quorum either if its committed terms contradict the survivor's
+//! (`Lineage::is_fork_of_recovered`).
 
 use super::Quorum;
 use super::exchange::{QuorumEffect, QuorumEvent};
@@ -195,7 +198,8 @@ impl Quorum {
     /// Reports once that `replica` has seen records committed which the local log lacks.
     ///
     /// A replica that has committed nothing since it refused a leader reports nothing. The other history is then the one
-    /// that it has refused, and evidence on both sides would leave no node from which to recover the quorum.
+    /// that it has refused, and evidence on both sides would leave no node from which to recover the quorum. If the
+    /// replica led before it refused, both sides do store evidence, and a recovery needs `--force`.
     pub(super) fn observe_fork(&mut self, replica: ReplicaKey, out: &mut Outbox<QuorumEffect>) {
         let has_refused_other_history = self.refused_point == Some(self.committed_point());
         if !has_refused_other_history && self.forked_replicas.insert(replica) {

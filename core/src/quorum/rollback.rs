@@ -3,7 +3,8 @@
 //! Raft assumes that a voter remembers what it has acknowledged. A rolled-back voter does not, so together with a
 //! lagging voter it could elect a leader without the records that only an absent voter still has. The cell recognises
 //! such a voter by the metadata ([`crate::metadata::MetadataImage::is_older_directory`]), and a
-//! replica that has just started then waits for the absent voters.
+//! replica that has just started then waits for the absent voters. It campaigns only if it has a majority without
+//! the rolled-back voters, or if all voters agree.
 //!
 //! A replica that has known a leader in this process does not wait. It was up to date until that leader failed, so
 //! waiting would stop a cluster that has lost nothing.

@@ -6,6 +6,9 @@
 //! the high watermark, up to which consumers may read, and decides which produce requests are complete.
 //! [`ReplicaRole`] lists the states and transitions.
 //!
+//! Besides the validated header, the replica learns only whether a batch contains records, a commit marker or
+//! an abort marker.
+//!
 //! ```text
 //!  Produce{token, batch} --> epoch, min ISR, producer state --> offset given --> Effect::Append
 //!  Appended{through}     --> log end, high watermark (minimum over the maximal ISR) --> Effect::Reply, Wake

@@ -12,6 +12,10 @@
 //! them leads only after its log is repaired. A follower that merely lags keeps its log, and fetches from its
 //! leader for as long as the leader has the records on disk.
 //!
+//! Records count as uploaded only if a committed pointer covers them. Each replica applies local retention
+//! itself, and only to those records. In contrast, only the leader applies the retention that advances the log
+//! start.
+//!
 //! The replica never accesses the store itself. The partition's uploader polls [`Replica::required_download`]
 //! and downloads the missing data.
 

@@ -2,6 +2,9 @@
 //!
 //! An HTTP port reaches the data of all brokers with the node's own permissions, so a node with weaker settings
 //! would bypass theirs. Each broker therefore announces its restrictions as flags in its registration.
+//!
+//! A gap remains during an upgrade: brokers of 0.1.5 announce no flags, so the schema registry of a node
+//! without an authorizer admits callers while only such brokers enforce ACLs.
 
 use super::{ANONYMOUS, ListenerSettings, NODE};
 use crate::config::ConfigMap;

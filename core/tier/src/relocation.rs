@@ -4,6 +4,9 @@
 //! A notice applies only while its store has no backup from after the move. It therefore has no effect in the new
 //! store, if an operator copies it there, and it lapses when the cluster moves back or a restored cluster takes the
 //! store over. No rule compares URLs, because one store can have several.
+//!
+//! The process that held the old store's lease writes the notice. If that process could not, the command
+//! `highwater backup mark-moved` writes the notice once the lease has expired or was released.
 
 use crate::backup::{self, BackupName};
 use crate::history::History;

@@ -9,6 +9,9 @@
 //! election. The brokers measure that time, so a change of controller does not restart it.
 //! If the eligible replicas are known to be rolled back, the time limit applies only where unclean elections are
 //! allowed. A rolled-back sole replica leads only after an unclean election, unless its newer directory returns.
+//!
+//! A replica whose broker was killed may lack records, so it does not count as complete. The election does not
+//! wait for the report of a broker whose disk is stalled.
 
 use super::election::ElectionMode;
 use crate::guard;

@@ -1,5 +1,5 @@
-//! Tests that scan the workspace's sources to enforce the rules of ARCHITECTURE.md that neither the compiler
-//! nor clippy can check.
+//! Tests that scan the workspace's sources to enforce the rules, such as the invariants of ARCHITECTURE.md, that
+//! neither the compiler nor clippy can check.
 
 mod discouraged_patterns;
 mod settings;

@@ -4,6 +4,9 @@
 //!
 //! With `allow.everyone.if.no.acl.found=true`, a resource's first grants lock everybody else out. These *protective
 //! grants* count as protection, like denials.
+//!
+//! A later backup that cannot be read may record a revocation, so a restore past it proceeds only if the
+//! operator allows weaker settings.
 
 use crate::backup::BackupName;
 use crate::history::{Branch, History, load_backup, newest_backup};

@@ -3,6 +3,10 @@
 //! Bulk reads and regular syncs have their own workers. Some short operations remain on the runtime, because
 //! they are part of one step under a cell's lock: an index lookup that misses the page cache, the creation of a
 //! segment, or the syncs of a truncation.
+//!
+//! Appends and preallocation use `run_blocking` only for `CONGESTION_PERIOD` after a slow write
+//! (`storage::metered`), and a wait for a cell's lock only after `SHORT_WAIT_MAX` (`runtime::cell`). `sendfile`
+//! always stays on its thread.
 
 use real_tokio::runtime::{Handle, RuntimeFlavor};
 

@@ -144,7 +144,9 @@ impl RegistryPort {
         headers: &HeaderMap,
     ) -> Result<Arc<str>, RegistryApiError> {
         let access = &self.policy.access;
-        // No token grants a part of the registry, so ignoring one exposes nothing that the operator has restricted.
+        // A registry that requires no authentication ignores a token, unless the client also presents a
+        // certificate. No token grants a part of the registry, so ignoring one exposes nothing that the
+        // operator has restricted.
         let is_anonymous = !access.needs_login && client.certificate_user.is_none();
         let credentials = if is_anonymous { None } else { accepted_credentials(access, headers)? };
         let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());

@@ -1,4 +1,6 @@
 //! Before a node founds a cluster, listens for the calls of a cluster in which it has lost its disk.
+//!
+//! This applies to a sole founder and to an initial voter, if it has no metadata and its peer port is fixed.
 
 use super::advice::StartFailure;
 use highwater_broker::node::{NodeSetup, Platform};

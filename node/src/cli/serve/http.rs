@@ -1,4 +1,6 @@
 //! The HTTP port for records. It has threads of its own, so that its clients never hold up those of Kafka's protocol.
+//!
+//! Their runtime, `hw-http`, exists only with `--http`.
 
 use super::CliError;
 use super::ports::HttpListener;

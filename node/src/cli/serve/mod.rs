@@ -2,6 +2,11 @@
 //!
 //! Standard output has one line, `ready` with addresses as `key=value`, once clients are served; everything else
 //! goes to standard error. SIGTERM, Ctrl-C and a terminal that is closed end it in order, with exit code 0.
+//!
+//! The broker uses two runtimes. The quorum, heartbeats and registration run on `hw-control`, which has one
+//! worker, so they never wait behind a partition's I/O on `hw-io`. A stalled device can still block that worker
+//! in an append to the metadata log; the thread of `disk_stall` then disconnects the clients. The simulator
+//! runs everything on one runtime.
 
 mod advice;
 mod data_access;

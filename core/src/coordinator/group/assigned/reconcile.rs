@@ -1,6 +1,9 @@
 //! Reconciliation moves one member from its current assignment to its target assignment. The member first
 //! revokes the partitions or tasks that it must give up, then enters the group epoch, and then receives new
 //! ones as other members release them.
+//!
+//! A partition or an active task passes to another member only after its owner has released it or was removed
+//! from the group, and only in a new epoch.
 
 use super::super::{GroupEvent, GroupPlanner, GroupTimer};
 use super::records::{CurrentAssignment, PartitionOrTask, RecordKey, TaskRole};

@@ -1,4 +1,7 @@
 //! Tells a store from its copies, which have the same ownership markers.
+//!
+//! A restore first writes a `StoreProbe`, which the active controller must find in its own store. A controller
+//! of 0.1.5 cannot look for the probe, so the restore then compares only the markers.
 
 use super::{POLL_INTERVAL, RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget};
 use crate::probe::PROBE_OBJECT;

@@ -1,6 +1,8 @@
 //! The restore of one topic into a running cluster.
 //!
-//! The restored topic has a new id, so that stale replicas and running producers cannot mistake it for the original.
+//! A topic id never returns within a cluster. The restored topic has a new id, so that stale replicas and running
+//! producers cannot mistake it for the original.
+//!
 //! Object names contain the id, so the command copies the objects. [Garbage collection](crate::garbage) deletes the
 //! objects of topics that the cluster lacks, so a [`RestoreHold`] protects both the original and the copy meanwhile.
 

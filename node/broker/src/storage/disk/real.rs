@@ -3,6 +3,9 @@
 //!
 //! Operations that normally wait for the device use [`run_blocking`], and so does a read that misses the page
 //! cache. An append cannot, because the kernel does not announce that it will wait.
+//!
+//! Directory listings and the opening of existing files stay on the calling thread. So does every read on a
+//! file system without `RWF_NOWAIT`.
 
 use super::cgroup::{self, HostMemory};
 use super::{

@@ -9,6 +9,9 @@
 //! If there is evidence that the batches were committed, the copy is written to the data directory at once, and its
 //! name ends with `.committed.truncated` or `.committed-partial.truncated`. It never expires, and the node reports it
 //! until the operator removes it.
+//!
+//! A copy needs free disk space, and has a size limit: `COPY_BYTES_MAX`, or `COMMITTED_COPY_BYTES_MAX` for
+//! committed batches. `Replica::classify_truncation` decides which batches may have been committed.
 
 use super::error::LogError;
 use super::file::FileRegion;

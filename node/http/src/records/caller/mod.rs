@@ -1,4 +1,4 @@
-//! Authenticates the sender of a request, and checks its permissions.
+//! Authenticates the sender of a request, checks its permissions, and enforces its quotas.
 //!
 //! The node's own clients have all permissions, so the brokers check nothing for this port. Handlers must check the
 //! [`Caller`]'s permissions before they look up whether a topic or a group exists.

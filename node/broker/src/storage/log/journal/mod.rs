@@ -179,7 +179,8 @@ impl Journal {
     }
 
     /// Durably forbids the replay of a log's entries so far into `range`. A log must call this before it removes
-    /// or rewrites that range. Performs no I/O if the journal has no such entry.
+    /// or rewrites that range, because a replay would otherwise restore the old bytes. Performs no I/O if the
+    /// journal has no such entry.
     pub(super) fn revoke(
         &self,
         partition: TopicPartition,
