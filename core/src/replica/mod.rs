@@ -6,8 +6,8 @@
 //! the high watermark, up to which consumers may read, and decides which produce requests are complete.
 //! [`ReplicaRole`] lists the states and transitions.
 //!
-//! Besides the validated header, the replica learns only whether a batch contains records, a commit marker or
-//! an abort marker.
+//! Besides the validated header, the replica receives only a batch's `BatchContent`: whether it contains
+//! records, a commit or abort marker with its coordinator epoch, or another control record.
 //!
 //! ```text
 //!  Produce{token, batch} --> epoch, min ISR, producer state --> offset given --> Effect::Append
