@@ -13,7 +13,6 @@ mod launcher;
 mod mirror;
 mod page;
 mod ports;
-mod released;
 mod replication;
 mod restore;
 mod retry;

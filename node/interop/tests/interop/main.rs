@@ -5,6 +5,8 @@
 #[path = "../../../../core/protocol/tests/protocol/common/mod.rs"]
 mod common;
 mod differential;
+#[allow(dead_code, reason = "the program is only compiled")]
+mod getting_started;
 #[path = "../../../tests/node/cluster/harness.rs"]
 #[allow(dead_code, reason = "shared with the `node` tests")]
 mod harness;

@@ -15,6 +15,7 @@ mod metrics;
 mod monitoring;
 mod readme;
 mod requests;
+mod rust_examples;
 
 use std::path::{Path, PathBuf};
 

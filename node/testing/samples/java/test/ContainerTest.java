@@ -30,6 +30,13 @@ class ContainerTest {
     }
 
     @Test
+    void aContainerRunsWithoutDocker() {
+        assertTrue(KAFKA.isCreated() && KAFKA.isRunning());
+        assertFalse(KAFKA.getDockerImageName().isEmpty());
+        assertThrows(UnsupportedOperationException.class, KAFKA::getDockerClient);
+    }
+
+    @Test
     void theOtherClassesStartAndStop() {
         var confluent = new ConfluentKafkaContainer("confluentinc/cp-kafka:7.8.0");
         try (confluent; var older = new highwater.containers.KafkaContainer().withKraft()) {

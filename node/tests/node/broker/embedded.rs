@@ -1,4 +1,4 @@
-//! A program that runs a broker in its own process.
+//! A program that runs a broker in its own process. `docs/stability.md` links to it as an example.
 
 use highwater::broker::Broker;
 use highwater::disk::RealDisk;
@@ -10,12 +10,12 @@ use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Endpoint;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::error::Error;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Starts broker 5, and returns the ids of the brokers that a client is told of.
-pub(crate) async fn brokers_seen(data_dir: &Path) -> Result<Vec<i32>, Box<dyn Error>> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_broker_serves_a_client_and_stops() -> Result<(), Box<dyn Error>> {
+    let data_dir = tempfile::tempdir()?;
     let listener = TcpListen::bind("127.0.0.1:0".parse()?, SocketOptions::default()).await?;
     let address = listener.local_addr()?;
     let endpoint =
@@ -23,7 +23,7 @@ pub(crate) async fn brokers_seen(data_dir: &Path) -> Result<Vec<i32>, Box<dyn Er
     let setup = NodeSetup {
         node_id: BrokerId(5),
         roles: Default::default(),
-        data_dir: data_dir.to_owned(),
+        data_dir: data_dir.path().to_owned(),
         cluster_id: None,
         initial_controllers: Vec::new(),
         bootstrap_servers: Vec::new(),
@@ -48,5 +48,6 @@ pub(crate) async fn brokers_seen(data_dir: &Path) -> Result<Vec<i32>, Box<dyn Er
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     broker.shutdown().await?;
-    Ok(cluster.brokers().keys().map(|id| id.0).collect())
+    assert_eq!(Vec::from_iter(cluster.brokers().keys().map(|id| id.0)), [5]);
+    Ok(())
 }

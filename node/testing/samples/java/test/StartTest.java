@@ -2,6 +2,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import highwater.Cluster;
+import highwater.HighwaterExtension;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashMap;
@@ -10,10 +11,27 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Tests written against release 91288a4. They call each method that it added. */
-class Release91288a4Test {
+/** Tests that get their cluster without the annotation. */
+class StartTest {
+    @Test
+    @ExtendWith(HighwaterExtension.class)
+    void theExtensionWorksWithoutTheAnnotation(Cluster kafka) throws Exception {
+        kafka.createTopic("orders", 1);
+        assertEquals(0, send(kafka, "shop"));
+    }
+
+    @Test
+    void aTestStartsItsOwnCluster() throws Exception {
+        try (Cluster kafka = Cluster.start("--nodes=1")) {
+            kafka.createTopic("orders", 1);
+            assertEquals(0, send(kafka, "shop"));
+            assertTrue(kafka.reportFailure("orders").contains("highwater-test"));
+        }
+    }
+
     @Test
     void selectorsChooseTheClientThatAFaultHits(@TempDir Path dir) throws Exception {
         Path replay = dir.resolve("replay.toml");
@@ -27,13 +45,6 @@ class Release91288a4Test {
             // The fault stores this record twice, at offsets 2 and 3.
             send(kafka, "shipper");
             assertEquals(4, send(kafka, "bank"));
-        }
-    }
-
-    @Test
-    void aClusterHasARestProxy() {
-        try (Cluster kafka = Cluster.start()) {
-            assertTrue(kafka.restProxy().startsWith("http://"));
         }
     }
 

@@ -6,10 +6,11 @@ use highwater_client::{
 };
 use std::error::Error;
 
-/// Writes one record to each partition. Returns the partitions that the consumer reads while partition 0 is paused,
-/// and those that it reads after resuming.
-pub(crate) async fn partitions_read(bootstrap: &str) -> Result<[Vec<i32>; 2], Box<dyn Error>> {
-    let cluster = Cluster::new(TcpDial::default(), bootstrap, ClusterOptions::default())?;
+#[tokio::test]
+async fn a_consumer_reads_a_paused_partition_only_after_resuming() -> Result<(), Box<dyn Error>> {
+    let kafka = highwater_test::Cluster::start()?;
+    kafka.create_topic("riders", 2)?;
+    let cluster = Cluster::new(TcpDial::default(), &kafka.bootstrap(), ClusterOptions::default())?;
     let partitions = [0, 1].map(|index| Lane { topic: "riders".into(), partition: PartitionIndex(index) });
     let producer = Producer::new(cluster.clone(), ProducerOptions::default()).await?;
     for lane in &partitions {
@@ -21,9 +22,10 @@ pub(crate) async fn partitions_read(bootstrap: &str) -> Result<[Vec<i32>; 2], Bo
     let mut consumer =
         Consumer::assign(cluster, ConsumerOptions::default(), starts).when_out_of_range(Reset::Refuse);
     consumer.pause(&partitions[0]);
-    let while_paused = poll_partitions(&mut consumer).await?;
+    assert_eq!(poll_partitions(&mut consumer).await?, [1]);
     consumer.resume(&partitions[0]);
-    Ok([while_paused, poll_partitions(&mut consumer).await?])
+    assert_eq!(poll_partitions(&mut consumer).await?, [0]);
+    Ok(())
 }
 
 /// Polls until records arrive, and returns the partition of each.
