@@ -46,7 +46,6 @@ pub mod client;
 pub mod cluster_control;
 pub mod config;
 pub mod coordinator;
-pub mod error_code;
 pub mod fetch;
 pub mod guard;
 pub mod healing;

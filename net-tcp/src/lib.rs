@@ -14,7 +14,7 @@
 //! call, and sends all completed responses in one write. A stream is any type that implements `AsyncRead` and
 //! `AsyncWrite` (see [`Stream`]), so clients can also connect over simulated networks.
 //!
-//! **This crate is internal.** `docs/stability.md` guarantees only [`client`] and the listeners. The other
+//! **This crate is internal.** `docs/stability.md` guarantees only the listeners. The other
 //! items are public only for use by Highwater's own crates, and they change without notice. Rustdoc therefore
 //! hides them unless `RUSTDOCFLAGS` contains `--cfg internal_docs`.
 
@@ -23,7 +23,6 @@
 mod accepting;
 mod admission;
 mod api_table;
-pub mod client;
 mod close;
 mod connection;
 mod contained;

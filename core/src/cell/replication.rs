@@ -2,13 +2,13 @@
 //! its leader's replies.
 
 use super::{CellDeliveries, FollowChange, PartitionCell, PartitionLog};
-use crate::error_code::ErrorCode;
 use crate::ids::{BrokerId, Offset, Token, TopicPartition};
 use crate::replica::{
     FetchOutcome, FetchPartitionChange, FetchPosition, FollowerFetch, LeaderFetchOutcome, LeaderFetchResult,
     ReplicaInput, ReplicationRejection,
 };
 use crate::time::Now;
+use highwater_protocol::ErrorCode;
 
 /// The result of a leader's read of one partition for a follower. `B` is the location of the batches in the
 /// log. `W` is the handle of a watch, a one-time wake-up for new data.

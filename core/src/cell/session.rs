@@ -11,7 +11,6 @@
 //! loads their batches.
 
 use super::FollowerRead;
-use crate::error_code::ErrorCode;
 use crate::fetch::{FetchBudget, FetchSlot, ReadLimit, SlotWatches, WatchNumber};
 use crate::ids::{BrokerId, TopicPartition};
 use crate::replica::{
@@ -19,6 +18,7 @@ use crate::replica::{
     ReplicaSession, ReplicaSessionConfig, ScanDecision, SessionRejection, SessionScan,
 };
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 
 /// A request to read one partition for a follower, made by the leader's fetch session for that follower.
 #[derive(Clone, Copy, Debug)]

@@ -20,7 +20,6 @@ use crate::config::{ShareGroupConfig, ShareOffsetReset};
 use crate::coordinator::share_state::{
     OwnerEpoch, PersistedShareState, ShareKey, ShareStateReply, ShareStateRequest,
 };
-use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::{Machine, Outbox};
 use crate::planted;
@@ -32,6 +31,7 @@ use crate::share::{
 };
 use crate::sorted::SortedMap;
 use crate::time::{ArmedDeadline, Instant, Now, Timestamp};
+use highwater_protocol::ErrorCode;
 
 /// The delay before a leader repeats a failed request to the share coordinator for ownership of a share
 /// partition's state.

@@ -9,12 +9,12 @@
 //! acquiring records may wake the same fetch. Only one thread reads at a time. Any other thread sets a flag
 //! that makes the reader check again, and returns.
 
-use crate::error_code::ErrorCode;
 use crate::fetch::ReadLimit;
 use crate::ids::TopicPartition;
 use crate::share::{AcquireLimits, AcquiredRange, HolderId};
 use crate::sorted::SortedMap;
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 
 /// The interface through which one ShareFetch accesses the share partitions that this broker leads.
 pub trait ShareFetchHost {

@@ -2,12 +2,12 @@
 //! fetch request lists only the changes.
 
 use super::set::{FetchPartition, FetchSet, FetchSlot, TopicKey};
-use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::PartitionIndex;
 use crate::random::SplitMix64;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 /// The id of a fetch session. Always positive.

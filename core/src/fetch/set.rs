@@ -1,9 +1,9 @@
 //! The partitions of a fetch or fetch session: tracks which partitions need to be read, in what order, and
 //! which belong in the response.
 
-use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::sorted::{SortedMap, SortedSet};
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 
 /// The maximum number of partitions in one fetch or fetch session.

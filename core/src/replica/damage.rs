@@ -15,9 +15,9 @@
 //! The shell detects the damaged bytes when it reads them. This module deals only in offsets.
 
 use super::{FetchBounds, Isolation, OfflineReason, Replica, ReplicaEffect, ReplicaRole};
-use crate::error_code::ErrorCode;
 use crate::ids::Offset;
 use crate::machine::Outbox;
+use highwater_protocol::ErrorCode;
 
 /// The offset ranges of a log whose records are damaged. The ranges are sorted, and neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

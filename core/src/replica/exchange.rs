@@ -6,12 +6,12 @@ use super::producers::{Producers, SequenceError};
 use super::queries::Isolation;
 use super::{CopyRequest, LostRange, ReplicaSettings};
 use crate::batch::{StampedBatch, ValidBatch};
-use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::sorted::SortedSet;
 use crate::tier::{ManifestPointer, ProducerSnapshot};
 use crate::time::{Instant, Timestamp};
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 
 /// The acknowledgement level of a produce request, which determines when the replica replies.

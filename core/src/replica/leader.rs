@@ -6,12 +6,12 @@ use super::isr::{FollowerOffsets, IsrTracker, LeaderLogOffsets, OutgoingProposal
 use super::{
     Acks, LeaderAssignment, ProduceError, ProduceResult, ReplicaEffect, ReplicaReply, ReplicaSettings,
 };
-use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::machine::Outbox;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 
 /// The state of a leader's high watermark: `Known` if it covers all records that earlier leaders committed, or

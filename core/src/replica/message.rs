@@ -12,8 +12,8 @@
 //! variants only at the end.
 
 use super::EpochEnd;
-use crate::error_code::ErrorCode;
 use crate::ids::{BrokerEpoch, LeaderEpoch, Offset, TopicPartition};
+use highwater_protocol::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -14,12 +14,12 @@
 use super::exchange::TruncationReason;
 use super::{Isolation, LostRange, Replica, ReplicaEffect, ReplicaRole};
 use crate::batch::{BatchContent, StampedBatch, TransactionMarker, TransactionNumber, ValidBatch, stamp};
-use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::machine::Outbox;
 use crate::replica::ProduceError;
 use crate::time::Now;
 use crate::{guard, planted};
+use highwater_protocol::ErrorCode;
 
 /// The lowest leader epoch that marks a mirror topic as promoted: it no longer copies from the source cluster,
 /// and accepts writes.

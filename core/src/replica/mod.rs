@@ -82,12 +82,12 @@ pub use summary::LogSummary;
 pub use tier::RequiredDownload;
 pub use transactions::{AbortedBatches, AbortedIndex, AbortedTxn};
 
-use crate::error_code::ErrorCode;
 use crate::fetch::PartitionWatches;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
 use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
+use highwater_protocol::ErrorCode;
 use tier::ReplicaTierState;
 use transactions::UnreplicatedTransactions;
 use writes::AppendOptions;

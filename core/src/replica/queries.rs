@@ -7,10 +7,10 @@ use super::producers::Producers;
 use super::{
     AbortedTxn, FetchOutcome, FollowerFetch, LeaderEpochIndex, Replica, ReplicaRole, ReplicaSettings, isr,
 };
-use crate::error_code::ErrorCode;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use crate::time::Timestamp;
 use crate::{guard, planted};
+use highwater_protocol::ErrorCode;
 
 /// The isolation level of a read, which determines whether records of open transactions are visible (KIP-98).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -20,13 +20,13 @@
 
 use super::message::{FetchOutcome, FetchPosition, PartitionFetchReply, ReplicaFetch};
 use super::session_scan::{DirtyPartition, PartitionUpdate, ScanDecision, SessionScan};
-use crate::error_code::ErrorCode;
 use crate::fetch::{FetchPartition, FetchSet, FetchSlot, PartitionFetchResult, TopicKey};
 use crate::guard;
 use crate::ids::{BrokerEpoch, Offset, TopicPartition};
 use crate::planted;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 /// The time and size limits for a leader's replies in a follower's fetch session.

@@ -25,13 +25,13 @@ use super::{
     ReplicaRole,
 };
 use crate::batch::StampedBatch;
-use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::Outbox;
 use crate::sorted::SortedSet;
 use crate::tier::{ManifestPointer, PointerKind, ProducerSnapshot};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -9,11 +9,11 @@ use super::{
     Acks, HighWatermarkStatus, ProduceError, ProduceResult, Replica, ReplicaEffect, ReplicaReply, ReplicaRole,
 };
 use crate::batch::{BatchContent, BatchHeader, StampedBatch, TimestampType, ValidBatch, stamp};
-use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::Outbox;
 use crate::time::{Instant, Now, Timestamp};
+use highwater_protocol::ErrorCode;
 
 /// The acknowledgement level and the expected leader epoch with which a produced batch is appended.
 #[derive(Clone, Copy)]

@@ -7,9 +7,9 @@ use highwater_core::batch::{
     HEADER_BYTES, Header, Recompression, Record, RecordError, TimestampType, ValidBatch, ValidationRules,
     is_crc_valid, records, stamp, validate, validate_with,
 };
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
 use proptest::prelude::*;
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];

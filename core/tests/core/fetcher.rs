@@ -1,6 +1,5 @@
 //! Scenario tests of one replica fetcher: which fetches it sends, and when it abandons a session.
 
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{
@@ -9,6 +8,7 @@ use highwater_core::replica::{
     ReplicaSessionConfig,
 };
 use highwater_core::time::{Instant, Now, Timestamp};
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 /// One event that a scenario applies to the fetcher.

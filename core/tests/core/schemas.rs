@@ -10,11 +10,11 @@ use highwater_core::coordinator::{
     Coordinator, CoordinatorLogEntry, CoordinatorRecord, CoordinatorRequest, CoordinatorShard, ShardConfig,
     ShardEffect, ShardInput,
 };
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, Token};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 
 const APPEND_BYTES_MAX: usize = 1000;

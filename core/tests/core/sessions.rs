@@ -1,6 +1,5 @@
 //! Tests that fetch sessions, share sessions and replica sessions accept each request only once and in order.
 
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{
     FetchPartition, FetchSessionCache, FetchSessionLimits, SessionRequest, StartedFetch, TopicKey,
 };
@@ -8,6 +7,7 @@ use highwater_core::ids::{BrokerEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::replica::{ReplicaFetch, ReplicaSession, ReplicaSessionConfig, SessionRejection};
 use highwater_core::share::ShareSessions;
 use highwater_core::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 #[test]

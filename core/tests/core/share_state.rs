@@ -9,12 +9,12 @@ use highwater_core::coordinator::{
     Coordinator, CoordinatorLogEntry, CoordinatorRecord, CoordinatorShard, ShardConfig, ShardEffect,
     ShardInput,
 };
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, Token, TopicId, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::share::{ShareStateWrite, StateRevision, StateWindow, StoredRecordState, StoredRun};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Now, Timestamp};
+use highwater_protocol::ErrorCode;
 
 /// The share coordinator of one state partition under test, with an in-memory log that commits every append
 /// immediately.

@@ -9,8 +9,7 @@
 //!
 //! The crate `highwater-security` provides a [`Dial`] with TLS, configured from Kafka's `client.properties`.
 //!
-//! Programs that compile with one release also compile with the next. `docs/stability.md` describes this
-//! guarantee and its limits.
+//! `docs/stability.md` describes which programs keep compiling with later releases.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -16,10 +16,10 @@ use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_core::coordinator::share_state::ShareStateReply;
 use highwater_core::coordinator::transaction::TxnMessage;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchSlot, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex, Sequence, TopicPartition};
 use highwater_core::time::{Instant, Now, Timestamp};
+use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 use std::time::Duration;
 

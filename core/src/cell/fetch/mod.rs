@@ -19,7 +19,6 @@ mod session;
 
 pub use session::{FetchScope, FetchSessionCell, SessionLock};
 
-use crate::error_code::ErrorCode;
 use crate::fetch::{
     FetchBudget, FetchPartition, FetchSlot, FetchWait, PartitionFetchResult, ReadLimit, WatchNumber,
 };
@@ -28,6 +27,7 @@ use crate::planted;
 use crate::replica::{ConsumerFetchParams, FetchBounds, Isolation};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 
 /// The interface through which one client fetch reads the broker's partitions.
 pub trait FetchHost {

@@ -6,7 +6,6 @@
 //! never read while either lock is held.
 
 use super::WatchCondition;
-use crate::error_code::ErrorCode;
 use crate::fetch::{
     FetchPartition, FetchSessionCache, FetchSet, FetchSlot, SessionChanges, SessionId, SessionRequest,
     SessionSet, SlotWatches, StartedFetch, TopicKey, WatchNumber,
@@ -15,6 +14,7 @@ use crate::guard;
 use crate::ids::PartitionIndex;
 use crate::sorted::SortedSet;
 use crate::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::fmt::Debug;
 use std::ops::DerefMut;
 

@@ -11,13 +11,13 @@ use super::{
 };
 use crate::names::ObjectName;
 use highwater_core::cell::{PartitionRead, RecordSource};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::{ConsumerFetchParams, FetchBounds};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ObjectId;
 use highwater_core::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 

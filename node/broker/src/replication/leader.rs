@@ -18,7 +18,6 @@ use highwater_core::cell::{
     self, BatchLoadResult, FollowerRead, ReplicaSessionHost, SessionPartitionRequest,
 };
 use highwater_core::config::BrokerConfig;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchSlot, ReaderProgress, SentBatches, WatchNumber};
 use highwater_core::ids::{BrokerEpoch, BrokerId, Token, TopicPartition};
 use highwater_core::replica::{
@@ -28,6 +27,7 @@ use highwater_core::replica::{
 use highwater_core::time::Instant;
 use highwater_core::time::from_millis;
 use highwater_core::transport::{FRAME_PARTS_MAX, Frame, FrameKind, PayloadPart, TrafficClass};
+use highwater_protocol::ErrorCode;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -9,10 +9,10 @@ use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
 use crate::storage::log::BatchSearchResult;
 use crate::view::NodeView;
 use highwater_core::batch::{BatchHeader, TimestampType};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{BacklogOffsets, PartitionBacklog};
 use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{ColdReadError, ColdReadGoal};
 use std::sync::Arc;
 

@@ -5,10 +5,10 @@ use crate::requests::response_collector::{CollectedParts, ResponseCollector};
 use crate::share::ShareStateClient;
 use crate::view::NodeView;
 use highwater_core::coordinator::share_state::peer::{SharePeerReply, SharePeerRequest};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::share::{BacklogOffsets, PartitionBacklog};
 use highwater_core::sorted::SortedMap;
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 /// The maximum number of partitions in one backlog query to a leader.

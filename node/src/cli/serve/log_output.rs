@@ -53,11 +53,7 @@ const QUIET: &str = "object_store=off,sled::config=error";
 fn directives(requested_filter: &str) -> String {
     let audit_level =
         if requested_filter.trim().eq_ignore_ascii_case("off") { "off" } else { DEFAULT_FILTER };
-    format!(
-        "{QUIET},{}={audit_level},{}",
-        highwater_broker::audit::TARGET,
-        with_moved_modules(requested_filter)
-    )
+    format!("{QUIET},{}={audit_level},{requested_filter}", highwater_broker::audit::TARGET)
 }
 
 fn requested_filter() -> String {
@@ -65,36 +61,6 @@ fn requested_filter() -> String {
         .ok()
         .filter(|requested_filter| !requested_filter.trim().is_empty())
         .unwrap_or_else(|| DEFAULT_FILTER.to_owned())
-}
-
-/// Filters use the module paths that the `highwater` library exports, but an event's target names the defining crate.
-/// Adds a directive for each path to which a named module may have moved.
-fn with_moved_modules(filter: &str) -> String {
-    const MOVES: [(&str, &str); 14] = [
-        ("highwater::", "highwater_broker::"),
-        ("highwater::", "highwater_broker::requests::"),
-        ("highwater::", "highwater_broker::runtime::"),
-        ("highwater::", "highwater_broker::start::"),
-        ("highwater::", "highwater_broker::storage::"),
-        ("highwater::", "highwater_broker::maintenance::"),
-        ("highwater::creation", "highwater_broker::forward::creation"),
-        ("highwater::checkpoints", "highwater_broker::partition::checkpoints"),
-        ("highwater_broker::requests::creation", "highwater_broker::forward::creation"),
-        ("highwater::admin", "highwater_admin"),
-        ("highwater::cli", "highwater_command_support"),
-        ("highwater::cli", "highwater_record_commands"),
-        ("highwater::platform", "highwater_platform"),
-        ("highwater::report", "highwater_operations"),
-    ];
-    let mut extended = filter.replace("highwater_net_tcp::client", "highwater_client");
-    for directive in filter.split(',') {
-        for (old, new) in MOVES {
-            if let Some(rest) = directive.strip_prefix(old) {
-                extended.push_str(&format!(",{new}{rest}"));
-            }
-        }
-    }
-    extended
 }
 
 /// A handle to the log queue. Clones are cheap and share the queue.
@@ -281,22 +247,6 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
-    }
-
-    #[test]
-    fn a_filter_finds_a_module_of_the_broker_under_the_name_of_the_program() {
-        let filter: tracing_subscriber::filter::Targets =
-            with_moved_modules("warn,highwater::log=debug").parse().expect("a filter");
-        assert!(filter.would_enable(std::any::type_name::<crate::log::Log>(), &tracing::Level::DEBUG));
-        assert!(!filter.would_enable(std::any::type_name::<crate::node::Node>(), &tracing::Level::DEBUG));
-
-        let filter: tracing_subscriber::filter::Targets =
-            with_moved_modules("warn,highwater::admin=debug").parse().expect("a filter");
-        assert!(filter.would_enable(std::any::type_name::<crate::admin::Admin>(), &tracing::Level::DEBUG));
-        assert!(
-            !filter
-                .would_enable(std::any::type_name::<crate::platform::PeerListener>(), &tracing::Level::DEBUG)
-        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The effect of a panic on the broker process. Each case runs the test binary again as a child process.
 
-use highwater::cell::CellLock;
 use highwater::cli::serve::{LogOutput, end_on_panic};
+use highwater_broker::runtime::cell::CellLock;
 use highwater_net_tcp::contain_task;
 use std::process::{Command, Output};
 

@@ -10,10 +10,10 @@ use crate::direct::node::sim_log::StoredBatch;
 use crate::direct::oracles::oracle_state::OracleState;
 use crate::direct::queue::{MILLI, SimTime};
 use highwater_core::cell::ClientFetchReply;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchPartition, TopicKey};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::sorted::SortedMap;
+use highwater_protocol::ErrorCode;
 
 /// The interval of the consumer's timer.
 const TICK: SimTime = 40 * MILLI;

@@ -12,10 +12,9 @@ use crate::direct::queue::{MILLI, SimTime};
 use bytes::Bytes;
 use highwater_core::coordinator::group::{GroupReply, GroupRequest, JoinContext};
 use highwater_core::coordinator::partition_for;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_protocol::Uuid;
 use highwater_protocol::messages as wire;
+use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
 /// The internal topic that stores committed offsets.

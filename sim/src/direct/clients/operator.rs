@@ -8,8 +8,8 @@ use crate::direct::message::{AdminRequest, SimRequest, SimResponse};
 use crate::direct::network::EndpointId;
 use crate::direct::queue::{MILLI, SimTime};
 use crate::direct::run::MAIN_TOPIC;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages as wire;
 
 const TICK: SimTime = 100 * MILLI;

@@ -9,10 +9,10 @@ use crate::direct::node::step_context::broker_of;
 use crate::direct::oracles::oracle_state::OracleState;
 use crate::direct::queue::{MILLI, SimTime};
 use highwater_core::batch::{BatchBuilder, Codec, ValidBatch};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use highwater_core::replica::{Acks, ProduceError, ProduceResult};
 use highwater_core::sorted::SortedMap;
+use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 
 /// The maximum number of unacknowledged batches per partition, like `max.in.flight.requests.per.connection`. It

@@ -10,10 +10,10 @@ use crate::direct::node::step_context::{broker_of, node_of};
 use crate::direct::run::{EXPENDABLE_TOPIC, MAIN_TOPIC};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::ReconfigurationKind;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages as wire;
 
 /// The probability, in permille, that an idle timer tick of the operator tries to change replicas, leaders or

@@ -11,11 +11,11 @@ use crate::direct::oracles::locks::overlap;
 use crate::direct::queue::{MILLI, SimTime};
 use crate::direct::run::MAIN_TOPIC;
 use crate::shared::check::sharing::{AcknowledgementOutcome, LeaderTerm, ShareExchange};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{Acknowledgement, AcknowledgementKind, AcquiredRange};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
+use highwater_protocol::ErrorCode;
 
 /// The interval of the member's timer.
 const TICK: SimTime = 20 * MILLI;

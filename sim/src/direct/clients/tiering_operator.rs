@@ -12,9 +12,9 @@ use crate::direct::queue::{MILLI, SimTime};
 use crate::direct::run::{EXPENDABLE_TOPIC, MAIN_TOPIC};
 use crate::shared::rng::Rng;
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::metadata::MetadataImage;
+use highwater_protocol::ErrorCode;
 
 const TICK: SimTime = 100 * MILLI;
 

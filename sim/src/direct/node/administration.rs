@@ -4,10 +4,10 @@
 use super::meta::{CommitWaiter, MetadataReplica};
 use crate::direct::env::SimEnv;
 use crate::direct::message::{AdminRequest, ClientRequestId, SimResponse};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, DirectoryId, TopicId};
 use highwater_core::metadata::{Controller, PlanContext, Record};
 use highwater_core::quorum::{QuorumInput, ReplicaKey, Voter, VoterChangeError};
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 /// The time that a new voter of the metadata quorum has to catch up with the leader. It is shorter than the

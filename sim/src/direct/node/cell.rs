@@ -14,7 +14,6 @@ use highwater_core::cell::{
     self, CellDeliveries, CellDelivery, FollowerRead, LogResult, ReplicateOutcome, SessionPartitionRequest,
 };
 use highwater_core::coordinator::{Coordinator, CoordinatorConfig, LogLoadId, create_coordinators};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchSlot, ReadLimit, WatchNumber};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Sequence, Token, TopicPartition};
@@ -25,6 +24,7 @@ use highwater_core::replica::{
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
+use highwater_protocol::ErrorCode;
 
 /// The maximum number of batches that one read of a partition returns to a fetch.
 const FETCH_BATCHES_MAX: usize = 50;

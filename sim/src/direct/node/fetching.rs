@@ -13,12 +13,12 @@ use highwater_core::cell::{
     FetchCell, FetchHost, FetchParams, FetchScope, FetchSessionCell, FetchStepOutput, SessionLock,
     WatchCondition, WatchRequest,
 };
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchPartition, FetchSessionCache, FetchSlot, ReadLimit, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset, Token, TopicPartition};
 use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -11,13 +11,13 @@ use crate::direct::oracles::quorum_observer::QuorumObserver;
 use crate::direct::queue::SimTime;
 use highwater_broker::partition::settings::quorum_config;
 use highwater_core::cell::quorum::{NotController, QuorumCell, QuorumStepOutput};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{Offset, Token};
 use highwater_core::machine::Machine;
 use highwater_core::metadata::{CommittedMetadata, Controller, MetadataImage, PlanContext, Record};
 use highwater_core::quorum::{Quorum, QuorumInput, ReplicaKey, SnapshotId, VoteRecord};
 use highwater_core::registration::handler::{PlannedBrokerResult, ReceivedBrokerRequest};
 use highwater_core::time::Now;
+use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

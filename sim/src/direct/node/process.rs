@@ -20,7 +20,6 @@ use crate::direct::message::{ClientRequestId, NodeTimer, SimMessage, SimRequest,
 use crate::direct::network::EndpointId;
 use crate::direct::queue::{MILLI, SimTime};
 use highwater_core::coordinator::transaction::RoutedTxnMessage;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::CommittedMetadata;
 use highwater_core::metadata::peer::{BrokerRequest, BrokerRequestBody};
@@ -28,6 +27,7 @@ use highwater_core::quorum;
 use highwater_core::registration::{LifecycleEffect, LifecycleInput, RegistrationState, isr};
 use highwater_core::replica::FetcherInput;
 use highwater_core::sorted::SortedMap;
+use highwater_protocol::ErrorCode;
 
 /// The maximum number of queued follow-up actions that a node runs for one message or timer. A node that needs
 /// more is reported as a livelock (L12).

@@ -12,7 +12,6 @@ use highwater_core::cell::{
     self, BatchLoadResult, FetcherTask, FollowChange, FollowerRead, ReplicaSessionHost,
     SessionPartitionRequest,
 };
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchSlot, WatchNumber};
 use highwater_core::healing::HealingQuota;
 use highwater_core::ids::{BrokerEpoch, BrokerId, Token, TopicPartition};
@@ -23,6 +22,7 @@ use highwater_core::replica::{
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 
 /// The batches of one partition in a leader's reply to a follower's fetch.

@@ -23,7 +23,6 @@ use highwater_core::coordinator::partition_for;
 use highwater_core::coordinator::share_state::{
     PersistedShareState, ShareKey, ShareStateCoordinator, ShareStateReply, ShareStateRequest,
 };
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -35,6 +34,7 @@ use highwater_core::share::{
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::{Instant, Now};
+use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;

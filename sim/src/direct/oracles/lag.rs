@@ -8,11 +8,11 @@ use crate::direct::world::SimWorld;
 use crate::shared::check::sharing::count_acquirable_records;
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, collect_progress};
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
 use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use highwater_core::share::BacklogOffsets;
+use highwater_protocol::ErrorCode;
 
 /// The number of imaginary records added after a partition's end when a share group's lag is checked. Without
 /// them, little backlog would remain at the end of a run.

@@ -11,12 +11,12 @@ use crate::direct::queue::{SECOND, SimTime};
 use crate::shared::tier::ChunkHistory;
 use highwater_core::batch::{BatchContent, TransactionMarker};
 use highwater_core::cell::RecordSource;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::{AbortedTxn, ConsumerFetchParams, Isolation};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{ColdLog, ColdReadError, TimeSearch};
 
 /// How long a test query of tiered records (a probe) waits for the object store before it is dropped.

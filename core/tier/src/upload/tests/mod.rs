@@ -14,7 +14,6 @@ use harness::{
     tiered_settings, transactional_batch,
 };
 use highwater_core::batch::TransactionMarker;
-use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use highwater_core::replica::{
     EpochEnd, FetchPosition, FollowerFetch, Isolation, LeaderAssignment, LeaderFetchOutcome,
@@ -22,6 +21,7 @@ use highwater_core::replica::{
 };
 use highwater_core::retention::RetentionLimits;
 use highwater_core::tier::{ManifestPointer, PointerKind};
+use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
 fn offsets(range: std::ops::Range<i64>) -> Vec<i64> {
