@@ -103,16 +103,6 @@ impl Service {
         });
     }
 
-    /// The former name of [`Service::kill_requested`].
-    pub async fn doomed(&self) {
-        self.kill_requested().await;
-    }
-
-    /// The former name of [`Service::report_exit`].
-    pub fn died(&self) {
-        self.report_exit();
-    }
-
     /// Unregisters the service, as dropping it does, even while a task waits in [`Service::kill_requested`].
     #[doc(hidden)]
     pub fn withdraw(&self) {

@@ -22,8 +22,3 @@ pub fn faults(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<T
     let one = (select(kinds), 1..=nth_max).prop_map(|(kind, nth)| Trouble { nth, ..kind });
     proptest::collection::vec(one, 0..=FAULTS_MAX)
 }
-
-/// The former name of [`faults`].
-pub fn troubles(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<Trouble>> + use<> {
-    faults(requests, nth_max)
-}

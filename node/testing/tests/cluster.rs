@@ -67,7 +67,7 @@ async fn each_effect_stores_a_write_the_expected_number_of_times() {
         for (idempotent, copies) in [(false, copies), (true, 1)] {
             let kafka = start(1);
             kafka
-                .trouble(Trouble { nth: 2, ms: Some(50), ..Trouble::new(Request::Produce, effect) })
+                .fault(Trouble { nth: 2, ms: Some(50), ..Trouble::new(Request::Produce, effect) }.into())
                 .unwrap();
             assert_eq!(send(&kafka, "first", idempotent).await, Offset(0));
             assert_eq!(send(&kafka, "second", idempotent).await, Offset(copies), "{effect:?}");
@@ -84,11 +84,11 @@ async fn each_effect_stores_a_write_the_expected_number_of_times() {
 #[tokio::test]
 async fn a_fault_hits_only_the_requests_that_it_selects() {
     let (kafka, any) = (start(1), Trouble::new(Request::Produce, Effect::Duplicate));
-    kafka.trouble(Trouble { client: Some("other".into()), ..any.clone() }).unwrap();
-    kafka.trouble(Trouble { topic: Some("other".into()), ..any.clone() }).unwrap();
-    kafka.trouble(Trouble { partition: Some(1), ..any.clone() }).unwrap();
+    kafka.fault(Trouble { client: Some("other".into()), ..any.clone() }.into()).unwrap();
+    kafka.fault(Trouble { topic: Some("other".into()), ..any.clone() }.into()).unwrap();
+    kafka.fault(Trouble { partition: Some(1), ..any.clone() }.into()).unwrap();
     assert_eq!(send(&kafka, "pizza", false).await, Offset(0));
-    assert!(kafka.trouble(Trouble { group: Some("billing".into()), ..any }).is_err());
+    assert!(kafka.fault(Trouble { group: Some("billing".into()), ..any }.into()).is_err());
 }
 
 #[tokio::test]

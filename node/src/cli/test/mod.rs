@@ -96,10 +96,10 @@ pub(super) struct TestArgs {
     #[arg(long)]
     tls: bool,
     /// Require clients to authenticate with these credentials, by PLAIN or SCRAM
-    #[arg(long, visible_alias = "login", value_name = "USER:PASSWORD", value_parser = secured::account)]
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = secured::account)]
     credentials: Option<Account>,
     /// Serve the web UI of the cluster, and print its address
-    #[arg(long, visible_alias = "page", conflicts_with = "seeds")]
+    #[arg(long, conflicts_with = "seeds")]
     web_ui: bool,
     /// Keep the cluster and its web UI running after a failure, until you press Enter
     #[arg(long, conflicts_with_all = ["seeds", "serve"])]

@@ -56,7 +56,7 @@ def _credentials_flag(credentials: tuple[str, str]) -> str:
     if isinstance(credentials, str) or ":" in credentials[0]:
         raise HighwaterError('write credentials=("user", "password"), with no colon in the user name')
     user, password = credentials
-    return f"--login={user}:{password}"
+    return f"--credentials={user}:{password}"
 
 
 class Cluster:
@@ -74,8 +74,6 @@ class Cluster:
     """The URL for records over HTTP."""
     web_ui: str | None
     """The URL of the web UI, with `web_ui=True`."""
-    page: str | None
-    """Alias of `web_ui`."""
 
     def __init__(
         self,
@@ -87,21 +85,15 @@ class Cluster:
         tls: bool = False,
         credentials: tuple[str, str] | None = None,
         web_ui: bool = False,
-        login: tuple[str, str] | None = None,
-        page: bool = False,
     ) -> None:
-        """Starts a cluster. `port` is the first node's port, and `credentials` are a user name and a password.
-
-        `login` and `page` are aliases of `credentials` and `web_ui`.
-        """
-        credentials = login if credentials is None else credentials
+        """Starts a cluster. `port` is the first node's port, and `credentials` are a user name and a password."""
         flags = [f"--set={name}={value}" for name, value in _format_settings(settings).items()]
         flags += [] if nodes is None else [f"--nodes={nodes}"]
         flags += [] if replay is None else [f"--replay={os.fspath(replay)}"]
         flags += [] if port is None else [f"--port={port}"]
         flags += [] if credentials is None else [_credentials_flag(credentials)]
         flags += ["--tls"] if tls else []
-        flags += ["--page"] if web_ui or page else []
+        flags += ["--web-ui"] if web_ui else []
         process = ClusterProcess(flags)
         self._initialize(process.description, process)
         self._should_check_replay = replay is not None
@@ -129,7 +121,7 @@ class Cluster:
         self.bootstrap = description["bootstrap"]
         # Older releases lack the remaining fields.
         self._fault_free_bootstrap: str | None = description.get("fault_free_bootstrap")
-        self.web_ui = self.page = description.get("page")
+        self.web_ui = description.get("page")
         self.schema_registry = description.get("schema_registry", "")
         self.rest_proxy = description.get("rest_proxy", "")
         self.client_settings = {"bootstrap.servers": self.bootstrap, **description.get("librdkafka", {})}
@@ -232,11 +224,6 @@ class Cluster:
     def fault(self, request: str, effect: str, **fields: str | int) -> None:
         """Injects any fault. Fields: nth, times, client, group, topic, partition, ms, error."""
         self._call("trouble", request=request, effect=effect, **fields)
-
-    # The names in releases up to 0.1.5.
-    cut = isolate
-    lose_answer = lose_response
-    trouble = fault
 
     def spare(self, requests: str) -> None:
         """From now on, the faults of seeds and replay files spare these requests, such as "client=shop"."""

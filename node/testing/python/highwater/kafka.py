@@ -134,8 +134,6 @@ class KafkaContainer:
         self._credentials = (user, password)
         return self
 
-    with_login = with_credentials
-
     def _ignore(self, *_: object, **__: object) -> Self:
         """Accepts an option that applies only to Docker, or that is always on in a test cluster."""
         return self

@@ -127,11 +127,6 @@ pub struct RecordEvent {
     pub group: Option<String>,
 }
 
-/// The former name of [`RecordHistory`].
-pub type Way = RecordHistory;
-/// The former name of [`RecordEvent`].
-pub type Visit = RecordEvent;
-
 impl Timeline {
     /// Where failed tests leave their timelines, below the current directory.
     pub const DIRECTORY: &str = "highwater-test";

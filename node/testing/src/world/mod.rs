@@ -1,6 +1,5 @@
 //! A running test cluster and its operations, both on real threads and in the simulator.
 
-mod aliases;
 mod lifecycle;
 mod nodes;
 

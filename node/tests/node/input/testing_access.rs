@@ -33,9 +33,11 @@ fn get(address: &str, path: &str) -> String {
 fn the_command_gets_what_tls_and_the_login_need() {
     let dir = tempfile::tempdir().unwrap();
     let script = "echo pizza | $0 produce orders; $0 consume orders; echo $HIGHWATER_SECURITY_PROTOCOL";
-    for (flags, protocol) in
-        [("--tls", "SSL"), ("--login ada:a:b", "SASL_PLAINTEXT"), ("--tls --login ada:b", "SASL_SSL")]
-    {
+    for (flags, protocol) in [
+        ("--tls", "SSL"),
+        ("--credentials ada:a:b", "SASL_PLAINTEXT"),
+        ("--tls --credentials ada:b", "SASL_SSL"),
+    ] {
         let output = test(dir.path(), &format!("--topic orders:1 {flags}"), script);
         assert!(
             output.ok().contains("pizza") && output.out.lines().any(|line| line == protocol),
@@ -65,17 +67,18 @@ fn the_connection_settings_of_another_cluster_are_not_inherited() {
 #[test]
 fn a_wrong_login_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let wrong = test(dir.path(), "--login ada:right", "HIGHWATER_SASL_PASSWORD=wrong $0 topic list");
+    let wrong = test(dir.path(), "--credentials ada:right", "HIGHWATER_SASL_PASSWORD=wrong $0 topic list");
     assert!(wrong.code == Some(1) && wrong.err.contains("has failed"), "{}", wrong.err);
-    assert!(test(dir.path(), "--login ada", "true").err.contains("a colon and a password"));
-    assert!(test(dir.path(), "--login ada:", "true").err.contains("the password is empty"));
+    assert!(test(dir.path(), "--credentials ada", "true").err.contains("a colon and a password"));
+    assert!(test(dir.path(), "--credentials ada:", "true").err.contains("the password is empty"));
 }
 
 #[test]
 fn the_web_ui_outlives_a_failed_command_until_enter() {
     let dir = tempfile::tempdir().unwrap();
     let script = "echo pizza | $0 produce orders; exit 7";
-    let mut run = test_command(dir.path(), "--nodes 3 --topic orders:1 --login ada:b --keep-open", script);
+    let mut run =
+        test_command(dir.path(), "--nodes 3 --topic orders:1 --credentials ada:b --keep-open", script);
     let mut run = run.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stderr = BufReader::new(run.stderr.take().unwrap())
         .lines()

@@ -256,26 +256,6 @@ public final class Cluster implements AutoCloseable {
         return control.get("timeline.html");
     }
 
-    /** Alias of {@link #webUi}. */
-    public Optional<String> page() {
-        return webUi();
-    }
-
-    /** Alias of {@link #isolate}. */
-    public void cut(int node) {
-        isolate(node);
-    }
-
-    /** Alias of {@link #loseResponse}. */
-    public void loseAnswer(String request) {
-        loseResponse(request);
-    }
-
-    /** Alias of {@link #fault}. */
-    public void trouble(String request, String effect, Map<String, ?> fields) {
-        fault(request, effect, fields);
-    }
-
     /** Saves the timeline of a failed test, and returns the report to print. */
     public String reportFailure(String test) {
         return reportFailure(test, null);

@@ -33,10 +33,4 @@ public @interface Highwater {
 
     /** Whether the cluster has the web UI, at {@link Cluster#webUi}. */
     boolean webUi() default false;
-
-    /** Alias of {@link #credentials}. */
-    String login() default "";
-
-    /** Alias of {@link #webUi}. */
-    boolean page() default false;
 }

@@ -92,12 +92,11 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
         if (options.tls()) {
             flags.add("--tls");
         }
-        String credentials = options.credentials().isEmpty() ? options.login() : options.credentials();
-        if (!credentials.isEmpty()) {
-            flags.add("--login=" + credentials);
+        if (!options.credentials().isEmpty()) {
+            flags.add("--credentials=" + options.credentials());
         }
-        if (options.webUi() || options.page()) {
-            flags.add("--page");
+        if (options.webUi()) {
+            flags.add("--web-ui");
         }
         for (String setting : options.settings()) {
             flags.add("--set=" + setting);

@@ -73,7 +73,8 @@ async fn a_test_cluster_keeps_its_address_when_a_node_dies() {
 fn highwater_test_passes_the_registry_address_to_its_command() {
     let mut test = program();
     let script = "echo $SCHEMA_REGISTRY_URL $SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO";
-    let output = test.args(["test", "--tls", "--login", "ada:a", "--", "sh", "-c", script]).output().unwrap();
+    let output =
+        test.args(["test", "--tls", "--credentials", "ada:a", "--", "sh", "-c", script]).output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(stdout.starts_with("https://127.0.0.1:") && stdout.ends_with(" ada:a\n"), "{output:?}");
 }

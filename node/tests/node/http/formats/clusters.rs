@@ -50,7 +50,7 @@ fn a_cached_schema_id_needs_no_registry_leader() {
         || http.post("/topics/t", AVRO, r#"{"value_schema_id":1,"records":[{"value":"x"}]}"#).refusal();
     assert_eq!(post_invalid(), (422, 42203));
     if cluster.leader("__schemas", 0).unwrap() == 1 {
-        cluster.cut(1).unwrap();
+        cluster.isolate(1).unwrap();
         assert_ne!(cluster.leader("__schemas", 0).unwrap(), 1);
         cluster.heal(1).unwrap();
     }
