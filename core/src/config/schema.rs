@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(TOPIC.definitions().count(), 37 + 1);
         assert_eq!(GROUP.definitions().count(), 27 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 382 + 86 + 8 + 1);
+        assert_eq!(BROKER.definitions().count(), 382 + 85 + 8 + 1);
     }
 
     #[test]

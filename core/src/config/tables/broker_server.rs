@@ -71,10 +71,6 @@ definitions! {
         "Whether clients can delete internal topics such as __consumer_offsets. Deleting such a topic \
          destroys all the state that it stores. This setting does not apply to __schemas, the schema \
          registry's topic.";
-    "highwater.fetch.pacing", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Obsolete. Earlier Highwater releases used this setting to slow down responses to librdkafka \
-         consumers, which pause when their queue of fetched records is full. To shorten those pauses, set \
-         fetch.queue.backoff.ms=10 in the consumer.";
     "highwater.http.connections.max.idle.ms", Int, Some("75000"), ValidValues::AtLeast(100), Low, ReadOnly, Implemented,
         "Milliseconds after which the node closes an idle connection to the HTTP port (see \
          highwater.http.listener). Keep this value above the keep-alive timeout of your load balancer. On \

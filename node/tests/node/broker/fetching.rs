@@ -117,8 +117,7 @@ async fn an_unknown_topic_does_not_keep_a_fetch_from_waiting_for_another() {
 /// A broker cannot distinguish a full librdkafka queue from a paused application, so it must not act on pauses.
 #[tokio::test]
 async fn a_consumer_that_has_paused_gets_full_responses() {
-    let broker =
-        Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).set("highwater.fetch.pacing=true").start();
+    let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
     let client = Client::connect(broker.address()).await;
     let api_versions = ApiVersionsRequest {
         client_software_name: "librdkafka".into(),
