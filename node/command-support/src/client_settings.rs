@@ -3,7 +3,7 @@
 use crate::output::note;
 use clap::Args;
 use highwater_core::config::{ConfigMap, properties};
-use highwater_input::text::{self, EncodingFallback};
+use highwater_input::text;
 use highwater_operations::CliError;
 use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_security::CLIENT_SETTINGS;
@@ -70,8 +70,7 @@ pub fn read(path: &Path) -> Result<ConfigMap, CliError> {
 
 /// Like [`read`], and also retains the settings in `more`.
 pub fn read_with(path: &Path, more: &[&str]) -> Result<ConfigMap, CliError> {
-    let text =
-        text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1).map_err(CliError::invalid_input)?;
+    let text = text::read_file(path, FILE_BYTES_MAX).map_err(CliError::invalid_input)?;
     let entries = properties::parse(&text)
         .map_err(|error| CliError::usage(format!("line {}: {}", error.line, error.message)))?;
     let (read, others): (ConfigMap, ConfigMap) = entries

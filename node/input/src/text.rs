@@ -1,29 +1,17 @@
-//! Decodes user-supplied text: UTF-8 or UTF-16, with or without a byte-order mark (BOM).
+//! Decodes user-supplied text: UTF-8, or UTF-16 with a byte-order mark (BOM).
 //!
 //! All files that users write, such as settings, plans and records, are read through this module. The callers
 //! parse the decoded text.
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// How to treat input that has no byte-order mark, does not look like UTF-16, and is not valid UTF-8.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EncodingFallback {
-    /// Reject input that is not valid UTF-8, because the file format allows only Unicode.
-    Reject,
-    /// Decode input that is not valid UTF-8 as Latin-1, in which each byte is the code point of one character.
-    Latin1,
-}
-
 /// The reason why bytes cannot be decoded as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextDecodeError {
-    /// The input starts with a UTF-32 byte-order mark.
-    #[error("the text is UTF-32; save it as UTF-8")]
-    Utf32,
     /// The input starts as UTF-16, but contains an incomplete character.
     #[error("the text is damaged UTF-16: half a character is missing")]
     InvalidUtf16,
@@ -33,8 +21,11 @@ pub enum TextDecodeError {
          do; save it as UTF-8"
     )]
     InvalidUtf8(u8, usize),
-    /// The input contains a zero byte, as binary files do. Holds the line number, counted from 1.
-    #[error("the text cannot be read: line {0} has a zero byte, as binary files have")]
+    /// The text contains a NUL character. Holds the line number, counted from 1.
+    #[error(
+        "the text cannot be read: line {0} has a zero byte, so it is binary, UTF-32, or UTF-16 without a \
+         byte-order mark; save it as UTF-8"
+    )]
     Binary(usize),
 }
 
@@ -56,7 +47,7 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
 
 /// Reads and decodes a text file, or standard input for `-`. Fails if the input exceeds `bytes_max` bytes. The
 /// error does not name the file.
-pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> Result<String, TextFileError> {
+pub fn read_file(path: &Path, bytes_max: usize) -> Result<String, TextFileError> {
     let file = open(path)?;
     let mut bytes = Vec::new();
     // The file's reported size cannot enforce the limit, because devices and pipes report none.
@@ -64,67 +55,29 @@ pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> R
     if bytes.len() > bytes_max {
         return Err(TextFileError::TooLarge { bytes_max });
     }
-    Ok(decode(&bytes, fallback)?)
+    Ok(decode(&bytes)?)
 }
 
-/// Decodes UTF-8 or UTF-16 bytes into a string, without the byte-order mark. `fallback` decides how to treat
-/// invalid UTF-8 that has no mark. Rejects UTF-32, and text that contains a NUL character.
-pub fn decode(bytes: &[u8], fallback: EncodingFallback) -> Result<String, TextDecodeError> {
-    if is_utf32(bytes) {
-        return Err(TextDecodeError::Utf32);
+/// Decodes `bytes` as UTF-8, or as UTF-16 if a byte-order mark says so, and strips the mark. Rejects malformed
+/// input, and text that contains a NUL character.
+pub fn decode(bytes: &[u8]) -> Result<String, TextDecodeError> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    // UTF-32 and unmarked UTF-16 can be well-formed in the assumed encoding. Their zero bytes reveal them.
+    if let Some(position) = text.find('\0') {
+        return Err(TextDecodeError::Binary(line_number_at(text.as_bytes(), position)));
     }
-    let (encoding, bom_bytes) = match Encoding::for_bom(bytes) {
-        Some((encoding, bom_bytes)) => (encoding, bom_bytes),
-        None => (detect_utf16_without_bom(bytes).unwrap_or(UTF_8), 0),
-    };
-    let text = &bytes[bom_bytes..];
-    let text = if encoding == UTF_8 {
-        match (std::str::from_utf8(text), fallback) {
-            (Ok(text), _) => text.to_owned(),
-            (Err(_), EncodingFallback::Latin1) if bom_bytes == 0 => {
-                encoding_rs::mem::decode_latin1(text).into_owned()
-            }
-            (Err(error), _) => {
-                let position = error.valid_up_to();
-                return Err(TextDecodeError::InvalidUtf8(text[position], line_number_at(text, position)));
-            }
-        }
+    if !is_malformed {
+        Ok(text.into_owned())
+    } else if encoding == UTF_8 {
+        let position = Encoding::utf8_valid_up_to(bytes);
+        Err(TextDecodeError::InvalidUtf8(bytes[position], line_number_at(bytes, position)))
     } else {
-        let decoded = encoding.decode_without_bom_handling_and_without_replacement(text);
-        decoded.ok_or(TextDecodeError::InvalidUtf16)?.into_owned()
-    };
-    match text.bytes().position(|byte| byte == 0) {
-        Some(position) => Err(TextDecodeError::Binary(line_number_at(text.as_bytes(), position))),
-        None => Ok(text),
+        Err(TextDecodeError::InvalidUtf16)
     }
 }
 
 fn line_number_at(text: &[u8], position: usize) -> usize {
     1 + text[..position].iter().filter(|byte| **byte == b'\n').count()
-}
-
-/// Whether `bytes` start with a UTF-32 byte-order mark. This check must come first, because the little-endian
-/// UTF-32 mark starts with the UTF-16 mark.
-fn is_utf32(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[0xff, 0xfe, 0, 0]) || bytes.starts_with(&[0, 0, 0xfe, 0xff])
-}
-
-/// Detects UTF-16 without a byte-order mark, and returns its byte order. Returns `None` unless the first 32
-/// bytes (or all, if there are fewer) are ASCII text in UTF-16. Every second byte of such text is zero, whereas
-/// text in other encodings has no zero bytes.
-pub fn detect_utf16_without_bom(bytes: &[u8]) -> Option<&'static Encoding> {
-    const SAMPLE_BYTES: usize = 32;
-    let bytes = &bytes[..bytes.len().min(SAMPLE_BYTES) & !1];
-    let is_ascii = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~');
-    let all_pairs =
-        |predicate: &dyn Fn(&[u8; 2]) -> bool| !bytes.is_empty() && bytes.as_chunks().0.iter().all(predicate);
-    if all_pairs(&|pair| is_ascii(pair[0]) && pair[1] == 0) {
-        Some(UTF_16LE)
-    } else if all_pairs(&|pair| pair[0] == 0 && is_ascii(pair[1])) {
-        Some(UTF_16BE)
-    } else {
-        None
-    }
 }
 
 /// A reader that strips a leading byte-order mark, and transcodes the stream to UTF-8 if the mark indicates
@@ -274,39 +227,29 @@ mod tests {
             utf16(&with_bom(text), u16::to_le_bytes),
             utf16(&with_bom(text), u16::to_be_bytes),
         ] {
-            assert_eq!(decode(&bytes, EncodingFallback::Reject).as_deref(), Ok(text), "{bytes:x?}");
+            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:x?}");
             let mut read = String::new();
             BomStrippingReader::new(bytes.as_slice()).read_to_string(&mut read).expect("it is text");
             assert_eq!(read, text, "{bytes:x?}");
         }
-        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let bytes = utf16("{\"bike\":1,\"at\":\"Łódź\"}", to_bytes);
-            assert_eq!(
-                decode(&bytes, EncodingFallback::Reject).as_deref(),
-                Ok("{\"bike\":1,\"at\":\"Łódź\"}")
-            );
-        }
-        assert_eq!(decode(b"", EncodingFallback::Reject).as_deref(), Ok(""));
-    }
-
-    #[test]
-    fn latin_1_is_decoded_only_if_the_fallback_allows_it() {
-        let bytes = b"# caf\xe9\na=1\n";
-        assert_eq!(decode(bytes, EncodingFallback::Latin1).as_deref(), Ok("# café\na=1\n"));
-        let error = decode(b"{}\n\xe9", EncodingFallback::Reject).expect_err("the input is not UTF-8");
-        assert_eq!(error, TextDecodeError::InvalidUtf8(0xe9, 2));
-        assert!(decode(b"\xef\xbb\xbf\xe9", EncodingFallback::Latin1).is_err(), "the BOM declares UTF-8");
+        assert_eq!(decode(b"").as_deref(), Ok(""));
     }
 
     #[test]
     fn invalid_text_is_rejected_with_a_specific_error() {
         for (bytes, error) in [
-            (&b"\xff\xfe\0\0a\0\0\0"[..], TextDecodeError::Utf32),
+            (&b"{}\n\xe9"[..], TextDecodeError::InvalidUtf8(0xe9, 2)),
+            (b"\xef\xbb\xbf\xe9", TextDecodeError::InvalidUtf8(0xe9, 1)),
+            // UTF-32 and unmarked UTF-16, in both byte orders.
+            (b"\xff\xfe\0\0a\0\0\0", TextDecodeError::Binary(1)),
+            (b"\0\0\xfe\xff\0\0\0a", TextDecodeError::Binary(1)),
+            (b"a\0\xe9\0", TextDecodeError::Binary(1)),
+            (b"\0a\0b", TextDecodeError::Binary(1)),
             (b"\xff\xfea\0b", TextDecodeError::InvalidUtf16),
             (b"\xff\xfe\x3d\xd8a\0", TextDecodeError::InvalidUtf16),
             (b"\x7fELF\n\x02\0\x01", TextDecodeError::Binary(2)),
         ] {
-            assert_eq!(decode(bytes, EncodingFallback::Latin1), Err(error), "{bytes:x?}");
+            assert_eq!(decode(bytes), Err(error), "{bytes:x?}");
         }
         let broken = BomStrippingReader::new(&b"\xff\xfea\0b"[..]).read_to_end(&mut Vec::new());
         assert!(broken.expect_err("half a character").to_string().contains("UTF-16"));
@@ -323,8 +266,7 @@ mod tests {
 
     #[test]
     fn endless_file_is_rejected() {
-        let error =
-            read_file(Path::new("/dev/zero"), 1000, EncodingFallback::Latin1).expect_err("it has no end");
+        let error = read_file(Path::new("/dev/zero"), 1000).expect_err("it has no end");
         assert!(error.to_string().contains("larger than 1000 bytes"), "{error}");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::secure::files::{self, Folder, Identity};
 use clap::{Args, Subcommand};
-use highwater_broker::config::text::{EncodingFallback, decode};
+use highwater_broker::config::text::decode;
 use highwater_client::{Dial, Login, random_text};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -164,7 +164,7 @@ fn read_password() -> Result<String, CliError> {
         .take(PASSWORD_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| invalid(&error.to_string()))?;
-    let text = decode(&bytes, EncodingFallback::Reject).map_err(|error| invalid(&error.to_string()))?;
+    let text = decode(&bytes).map_err(|error| invalid(&error.to_string()))?;
     match text.trim_end_matches(['\r', '\n']) {
         password
             if !password.is_empty()

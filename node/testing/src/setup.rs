@@ -144,8 +144,7 @@ impl Setup {
     pub fn read(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let invalid = |reason: &dyn std::fmt::Display| Error(format!("{}: {reason}", path.display()));
-        let text = text::read_file(path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
-            .map_err(|reason| invalid(&reason))?;
+        let text = text::read_file(path, FILE_BYTES_MAX).map_err(|reason| invalid(&reason))?;
         let setup = Self::parse(&text).map_err(|reason| invalid(&reason))?;
         if !setup.has_faults() {
             return Err(invalid(&"it has no [[fault]] and no seed, so there is nothing to replay"));

@@ -3,7 +3,7 @@
 
 use super::listeners::endpoints;
 use super::peer_access::{broker_listeners, controller_listener};
-use super::text::{self, EncodingFallback};
+use super::text;
 use super::{ConfigLoader, SettingOrigin, effective_text};
 use highwater_core::config::{BROKER, ConfigMap, split_list};
 use highwater_core::security::scram::Hash;
@@ -142,7 +142,7 @@ impl ConfigLoader {
         }
         for (variable, setting) in PASSWORD_FILES {
             let Some(path) = variables.get(variable).map(|name| secrets.join(name)) else { continue };
-            match text::read_file(&path, FILE_BYTES_MAX, EncodingFallback::Latin1) {
+            match text::read_file(&path, FILE_BYTES_MAX) {
                 Ok(text) => self.set_if_absent(setting, text.trim().to_owned(), variable),
                 // The images ignore the variable if no listener uses TLS. If one does, opening its store
                 // reports the error.
@@ -161,7 +161,7 @@ impl ConfigLoader {
             self.set_if_absent("ssl.keystore.location", store.display().to_string(), TLS_TYPE_VARIABLE);
         }
         if is_pem && let Some(path) = find("kafka.keystore.key") {
-            match text::read_file(&path, FILE_BYTES_MAX, EncodingFallback::Latin1) {
+            match text::read_file(&path, FILE_BYTES_MAX) {
                 Ok(key) => self.set_if_absent("ssl.keystore.key", key, TLS_TYPE_VARIABLE),
                 Err(error) => self.errors.push(format!("{}: {error}", path.display())),
             }

@@ -3,7 +3,7 @@
 use super::environment::{self, VariableSource};
 use super::security::JAAS_FILE;
 use super::{ConfigError, SettingOrigin, foreign, images, toml_file};
-use crate::config::text::{self, EncodingFallback};
+use crate::config::text;
 use highwater_core::config::{BROKER, ConfigMap, TOPIC, UnknownSetting, properties, topic_synonyms};
 use highwater_core::security::is_per_listener;
 use highwater_core::sorted::SortedMap;
@@ -47,9 +47,7 @@ impl ConfigLoader {
     /// format.
     pub fn file(self, path: &Path) -> Result<Self, ConfigError> {
         let is_toml = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
-        // TOML is Unicode by its specification; Java reads `.properties` as Latin-1.
-        let legacy = if is_toml { EncodingFallback::Reject } else { EncodingFallback::Latin1 };
-        let text = text::read_file(path, FILE_BYTES_MAX, legacy)
+        let text = text::read_file(path, FILE_BYTES_MAX)
             .map_err(|reason| ConfigError(vec![format!("{}: {reason}", path.display())]))?;
         if is_toml { self.toml(&text, path) } else { self.properties(&text, path) }
     }

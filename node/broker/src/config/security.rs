@@ -1,7 +1,7 @@
 //! Validates a node's security settings and reads its JAAS file.
 
 use super::peer_access::{self, EnforcementLevel, LOGIN};
-use super::text::{self, EncodingFallback};
+use super::text;
 use super::{
     HTTP_LISTENER, HttpSettings, Listener, NodeConfig, PortKind, SCHEMAS_LISTENER, SaslSource, SettingUsage,
 };
@@ -85,8 +85,7 @@ fn jaas_section(
     listener: &str,
     java_properties: &ConfigMap,
 ) -> Result<Option<String>, JaasFileError> {
-    let text = text::read_file(path.as_ref(), JAAS_BYTES_MAX, EncodingFallback::Latin1)
-        .map_err(JaasFileError::Unreadable)?;
+    let text = text::read_file(path.as_ref(), JAAS_BYTES_MAX).map_err(JaasFileError::Unreadable)?;
     let own = jaas::section(&text, &format!("{}.KafkaServer", listener.to_lowercase()))?;
     let Some(entries) = own.or(jaas::section(&text, "KafkaServer")?) else { return Ok(None) };
     jaas::options(entries)?;

@@ -268,12 +268,11 @@ fn file_extension_selects_the_format() {
     }
     let missing = ConfigLoader::new().file(&dir.path().join("none")).expect_err("the file does not exist");
     assert!(missing.to_string().contains("none: "), "{missing}");
-    std::fs::write(&kafka, b"# caf\xe9\nnum.partitions=8\n").expect("written");
-    let config = ConfigLoader::new().file(&kafka).expect("Java reads Latin-1").finish().expect("valid");
-    assert_eq!(config.broker.num_partitions, 8);
-    std::fs::write(&toml, b"# caf\xe9\n").expect("written");
-    let rejection = ConfigLoader::new().file(&toml).expect_err("TOML is UTF-8").to_string();
-    assert!(rejection.contains("a.toml: ") && rejection.contains("not UTF-8"), "{rejection}");
+    for (path, name) in [(&toml, "a.toml: "), (&kafka, "a.properties: ")] {
+        std::fs::write(path, b"# caf\xe9\n").expect("written");
+        let rejection = ConfigLoader::new().file(path).expect_err("the file is Latin-1").to_string();
+        assert!(rejection.contains(name) && rejection.contains("not UTF-8"), "{rejection}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_command_support::output::note;
-use highwater_input::text::{self, BomStrippingReader, detect_utf16_without_bom};
+use highwater_input::text::{self, BomStrippingReader};
 use highwater_operations::CliError;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -138,6 +138,21 @@ fn too_long(number: u64) -> CliError {
     CliError::new(format!("record {number} has more than {} MiB", RECORD_BYTES_MAX >> 20))
 }
 
+/// Returns the encoding's name if `head` starts with ASCII text in UTF-16. Lines may hold any bytes, so without
+/// this check such input would become records in which every second byte is zero.
+fn unmarked_utf16(head: &[u8]) -> Option<&'static str> {
+    const SAMPLE_BYTES: usize = 32;
+    let (units, _) = head[..head.len().min(SAMPLE_BYTES)].as_chunks::<2>();
+    let is_ascii = |decode: fn([u8; 2]) -> u16| {
+        units.len() >= 2 && units.iter().all(|unit| matches!(decode(*unit), 0x09 | 0x0a | 0x0d | 0x20..=0x7e))
+    };
+    if is_ascii(u16::from_le_bytes) {
+        Some("UTF-16LE")
+    } else {
+        is_ascii(u16::from_be_bytes).then_some("UTF-16BE")
+    }
+}
+
 struct Records<R> {
     reader: BufReader<R>,
     end: Vec<u8>,
@@ -153,8 +168,7 @@ impl<R: Read> Records<R> {
 
     fn read(mut self, sink: &Sink) -> Result<(), CliError> {
         let head = if self.is_text { self.reader.fill_buf().map_err(unreadable)? } else { &[] };
-        if let Some(encoding) = detect_utf16_without_bom(head).filter(|_| head.len() >= 4) {
-            let encoding = encoding.name();
+        if let Some(encoding) = unmarked_utf16(head) {
             return Err(CliError::new(format!(
                 "the input is {encoding} without a byte-order mark; `iconv -f {encoding} -t UTF-8` converts it\n  \
                  --delimiter '\\n' sends its bytes as they are"

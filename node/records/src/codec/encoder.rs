@@ -5,7 +5,7 @@ use bytes::Bytes;
 use highwater_cluster_client::CliError;
 use highwater_codec::{JsonDialect, UnsupportedRules};
 use highwater_core::client::producer::NewRecord;
-use highwater_input::text::{self, EncodingFallback};
+use highwater_input::text;
 use highwater_registry_client::{Deleted, Registry, RegistryError, ResolvedSchema};
 use highwater_schema::frame::{self, SchemaId};
 use highwater_schema::{Schema, SchemaType};
@@ -188,8 +188,7 @@ impl Encoder {
     ) -> Result<Bytes, EncodeError> {
         let mismatch = |reason, hint| EncodeError::Schema { part, schema: self.name.clone(), reason, hint };
         // With --raw, the bytes are a whole file in the encoding in which it was saved.
-        let json = text::decode(json, EncodingFallback::Reject)
-            .map_err(|error| mismatch(error.to_string(), None))?;
+        let json = text::decode(json).map_err(|error| mismatch(error.to_string(), None))?;
         let message = self.message.as_deref().or(original_message);
         let dialect = JsonDialect::Sparse.with_avro_json(Some(dialect), &self.schema);
         let payload = dialect.encode(&self.schema, &json, message);

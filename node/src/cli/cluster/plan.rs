@@ -1,7 +1,7 @@
 //! Plans of reassignments as Kafka's tool writes them: the JSON alone, or all that `--generate` or `--execute` printed.
 
 use super::spread::Move;
-use highwater_broker::config::text::{self, EncodingFallback};
+use highwater_broker::config::text;
 use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
@@ -28,7 +28,7 @@ struct Partition {
 
 /// Reads the moves from a plan file.
 pub(super) fn read(path: &Path) -> Result<Vec<Move>, CliError> {
-    let text = text::read_file(path, PLAN_BYTES_MAX, EncodingFallback::Reject);
+    let text = text::read_file(path, PLAN_BYTES_MAX);
     let moves = text.map_err(CliError::usage).and_then(|text| moves(find(&text)?));
     moves.map_err(|reason| CliError::usage(format!("{}: {reason}", path.display())))
 }

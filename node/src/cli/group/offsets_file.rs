@@ -4,7 +4,7 @@
 //! A line with the names of the columns allows any order and further columns. Without one a line is TOPIC,PARTITION,OFFSET,
 //! with the group in front if there are several.
 
-use highwater_broker::config::text::{self, EncodingFallback};
+use highwater_broker::config::text;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::offsets::PartitionName;
@@ -30,8 +30,7 @@ const OFFSETS: &[&str] = &[
 
 /// Reads the offsets of a group.
 pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<PartitionName, i64>, CliError> {
-    // Topic names are ASCII, but other fields may use a legacy encoding.
-    let offsets = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1)
+    let offsets = text::read_file(path, FILE_BYTES_MAX)
         .map_err(CliError::invalid_input)
         .and_then(|text| parse(&text, group));
     offsets.map_err(|error| error.context(format!("--from-file {}", path.display())))

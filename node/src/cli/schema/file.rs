@@ -2,7 +2,7 @@
 
 use super::import_path::{Imported, Imports, own_first};
 use clap::Args;
-use highwater_broker::config::text::{self, EncodingFallback};
+use highwater_broker::config::text;
 use highwater_operations::CliError;
 use highwater_registry_client::{Deleted, Reference, Registry, subject};
 use highwater_schema::{ResolvedReference, Schema, SchemaType};
@@ -77,7 +77,7 @@ fn split_version(location: &str) -> (&str, Option<i32>) {
 }
 
 fn read_text(path: &Path) -> Result<String, CliError> {
-    let text = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject);
+    let text = text::read_file(path, FILE_BYTES_MAX);
     let text = text.map_err(|reason| CliError::usage(format!("{}: {reason}", path.display())))?;
     if text.trim().is_empty() {
         return Err(CliError::usage(format!("{}: the file is empty", path.display())));

@@ -3,7 +3,7 @@
 use super::at;
 use super::export::{read, size};
 use clap::Args;
-use highwater_broker::config::text::{self, EncodingFallback};
+use highwater_broker::config::text;
 use highwater_command_support::Output;
 use highwater_command_support::connect::{ConnectArgs, block_on};
 use highwater_command_support::dry_run::DryRunArgs;
@@ -95,7 +95,7 @@ pub(super) fn run(args: &ImportArgs, output: Output) -> Result<(), CliError> {
     }
     block_on(async {
         if is_file {
-            let contents = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject)
+            let contents = text::read_file(path, FILE_BYTES_MAX)
                 .map_err(CliError::invalid_input)
                 .and_then(|it| Contents::from_json(&it))
                 .map_err(|error| error.context(format!("--from {}", args.from)))?;

@@ -1,6 +1,6 @@
 //! Writes files with secrets, and formats client settings for Java and librdkafka.
 
-use highwater_broker::config::text::{self, EncodingFallback};
+use highwater_broker::config::text;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
 use highwater_core::security::sasl::Mechanism;
@@ -75,7 +75,7 @@ impl Folder {
             }
             self.write(name, text)?;
         }
-        text::read_file(&path, FILE_BYTES_MAX, EncodingFallback::Latin1)
+        text::read_file(&path, FILE_BYTES_MAX)
             .map_err(|reason| CliError::new(format!("{}: {reason}", path.display())))
     }
 

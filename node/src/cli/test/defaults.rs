@@ -19,8 +19,7 @@ const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, ke
 pub(super) fn apply(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
     let Some(path) = find() else { return Ok(()) };
     let invalid = |error: &dyn std::fmt::Display| CliError::usage(format!("{}: {error}", path.display()));
-    let text = text::read_file(&path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
-        .map_err(|error| invalid(&error))?;
+    let text = text::read_file(&path, FILE_BYTES_MAX).map_err(|error| invalid(&error))?;
     let table: Table = text.parse().map_err(|error| invalid(&error))?;
     let explicit = args.clone();
     let directory = path.parent().unwrap_or(Path::new(""));

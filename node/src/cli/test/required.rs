@@ -31,8 +31,7 @@ pub(super) fn read(path: Option<&Path>) -> Result<Vec<Fault>, CliError> {
     // A pipe cannot be read for a second time.
     let Some(path) = path.filter(|path| path.is_file()) else { return Ok(Vec::new()) };
     let invalid = |error: &dyn std::fmt::Display| CliError::usage(format!("{}: {error}", path.display()));
-    let text = text::read_file(path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
-        .map_err(|error| invalid(&error))?;
+    let text = text::read_file(path, FILE_BYTES_MAX).map_err(|error| invalid(&error))?;
     let lines: Vec<_> = text.lines().map(str::trim).collect();
     lines
         .chunk_by(|_, next| !next.starts_with('['))

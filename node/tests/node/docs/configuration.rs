@@ -59,6 +59,8 @@ A broker reads its settings from three sources. Each source overrides the ones l
 2. environment variables, such as `HIGHWATER_LOG_RETENTION_MS=3600000`
 3. flags, such as `--set log.retention.ms=3600000`
 
+The file must be UTF-8, or UTF-16 with a byte-order mark. Convert a file in Latin-1 with `iconv -f latin1 -t utf-8`.
+
 `highwater config explain` shows each setting's value and source. On running brokers, read settings with
 `highwater config get`, and change them with `highwater config set`. Kafka's own tools work too.
 

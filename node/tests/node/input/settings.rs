@@ -10,17 +10,21 @@ fn setting(explained: &Value, name: &str) -> Option<String> {
 }
 
 #[test]
-fn a_properties_file_is_read_as_java_reads_it() {
+fn a_properties_file_is_unicode_in_javas_syntax() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.properties");
     let file = path.display().to_string();
     let utf16: Vec<u8> = "\u{feff}node.id=3\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [&b"\xef\xbb\xbfnode.id=3\r\n"[..], &utf16, b"# caf\xe9\rnode.id=3\r", b"node.id: \\\n  3"] {
+    for bytes in
+        [&b"\xef\xbb\xbfnode.id=3\r\n"[..], &utf16, b"# caf\xc3\xa9\rnode.id=3\r", b"node.id: \\\n  3"]
+    {
         std::fs::write(&path, bytes).unwrap();
         let explained = run(&format!("config explain --changed --json -c {file}")).json();
         let value = setting(&explained, "node.id").expect("it is set");
         assert!(value.starts_with("3 by "), "{bytes:x?}: {value}");
     }
+    std::fs::write(&path, b"node.id=3\n# caf\xe9\n").unwrap();
+    run(&format!("config explain -c {file}")).assert_exit(2, &["a.properties", "not UTF-8", "line 2"]);
     std::fs::write(&path, b"\0\x01\x02").unwrap();
     run(&format!("config explain -c {file}")).assert_exit(2, &["a.properties", "zero byte"]);
 }
