@@ -112,15 +112,7 @@ impl std::fmt::Debug for TopicId {
 impl std::fmt::Display for TopicId {
     /// Formats the id as URL-safe base64 without padding, as Kafka does.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-        let mut text = String::with_capacity(22);
-        for chunk in self.0.chunks(3) {
-            let bits = chunk.iter().fold(0u32, |w, b| (w << 8) | u32::from(*b)) << (8 * (3 - chunk.len()));
-            for i in 0..=chunk.len() {
-                text.push(char::from(ALPHABET[(bits >> (18 - 6 * i)) as usize & 63]));
-            }
-        }
-        f.write_str(&text)
+        std::fmt::Display::fmt(&highwater_protocol::Uuid(self.0), f)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Kafka's UUIDs, which identify topics, log directories and group members.
 
+use base64::display::Base64Display;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+
 /// A 128-bit id that permanently identifies a topic, a log directory or a similar entity (KIP-516).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
-
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl Uuid {
     /// The all-zero value, which means that there is no id.
@@ -19,13 +20,7 @@ impl Uuid {
 impl std::fmt::Display for Uuid {
     /// Formats the id as URL-safe base64 without padding, as Kafka does.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let bits = u128::from_be_bytes(self.0);
-        // Write 21 digits of six bits each, then the last two bits as the high bits of a final digit.
-        for digit in 0..21 {
-            let index = (bits >> (122 - 6 * digit)) & 63;
-            write!(f, "{}", char::from(ALPHABET[index as usize]))?;
-        }
-        write!(f, "{}", char::from(ALPHABET[((bits & 3) << 4) as usize]))
+        std::fmt::Display::fmt(&Base64Display::new(&self.0, &BASE64_URL_SAFE_NO_PAD), f)
     }
 }
 
@@ -40,19 +35,8 @@ impl std::str::FromStr for Uuid {
 
     /// Parses the base64 form that [`Display`](std::fmt::Display) produces.
     fn from_str(text: &str) -> Result<Self, UuidError> {
-        if text.len() != 22 {
-            return Err(UuidError);
-        }
-        let mut bits = 0u128;
-        for (i, c) in text.bytes().enumerate() {
-            let digit = ALPHABET.iter().position(|a| *a == c).ok_or(UuidError)? as u128;
-            bits = match i {
-                21 if digit & 15 != 0 => return Err(UuidError),
-                21 => (bits << 2) | (digit >> 4),
-                _ => (bits << 6) | digit,
-            };
-        }
-        Ok(Self(bits.to_be_bytes()))
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| UuidError)?;
+        bytes.try_into().map(Self).map_err(|_| UuidError)
     }
 }
 

@@ -9,12 +9,12 @@ pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
     };
     // A name that differs in more than a third of its characters is no typo. Long names are truncated, because
     // the cost is quadratic.
-    let name: Vec<char> = name.chars().take(NAME_CHARS_MAX).map(normalize).collect();
-    let limit = (name.len() / 3).clamp(1, 6);
+    let name: String = name.chars().take(NAME_CHARS_MAX).map(normalize).collect();
+    let limit = (name.chars().count() / 3).clamp(1, 6);
     candidates
-        .map(|candidate| match is_suffix_of(candidate) {
-            true => (MISSING_PREFIX_DISTANCE, candidate),
-            false => (edit_distance(&name, candidate, limit), candidate),
+        .filter_map(|candidate| match is_suffix_of(candidate) {
+            true => Some((MISSING_PREFIX_DISTANCE, candidate)),
+            false => Some((edit_distance(&name, candidate, limit)?, candidate)),
         })
         .filter(|(distance, _)| *distance <= limit)
         .min_by_key(|(distance, _)| *distance)
@@ -36,29 +36,12 @@ fn normalize(c: char) -> char {
     }
 }
 
-/// Returns the edit distance between `name` and `candidate`, counting a transposition of adjacent characters as
-/// one edit. If the distance exceeds `limit`, the result is only guaranteed to exceed `limit` too.
-fn edit_distance(name: &[char], candidate: &str, limit: usize) -> usize {
-    if candidate.chars().count().abs_diff(name.len()) > limit {
-        return limit + 1;
-    }
-    let mut row: Vec<usize> = (0..=name.len()).collect();
-    let (mut above, mut two_above) = (row.clone(), row.clone());
-    let mut previous = None;
-    for (i, c) in candidate.chars().map(normalize).enumerate() {
-        (row, above, two_above) = (two_above, row, above);
-        row[0] = i + 1;
-        for (j, n) in name.iter().enumerate() {
-            let replaced = above[j] + usize::from(*n != c);
-            row[j + 1] = replaced.min(row[j] + 1).min(above[j + 1] + 1);
-            let is_swapped = j > 0 && name[j - 1] == c && previous == Some(*n);
-            if is_swapped {
-                row[j + 1] = row[j + 1].min(two_above[j - 1] + 1);
-            }
-        }
-        previous = Some(c);
-    }
-    row[name.len()]
+/// Returns the edit distance between the normalized `name` and `candidate`, counting a transposition of adjacent
+/// characters as one edit. Returns `None` if the lengths alone differ by more than `limit`, which spares most
+/// candidates the quadratic comparison.
+fn edit_distance(name: &str, candidate: &str, limit: usize) -> Option<usize> {
+    (candidate.chars().count().abs_diff(name.chars().count()) <= limit)
+        .then(|| strsim::osa_distance(name, &String::from_iter(candidate.chars().map(normalize))))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::strays::StrayId;
+use highwater_protocol::Uuid;
 
 /// The name of the file in each partition directory that contains the topic id.
 pub const METADATA_FILE: &str = "partition.metadata";
@@ -84,30 +85,7 @@ pub fn decode(text: &[u8]) -> Option<TopicId> {
 
 /// Parses the text form of a [`TopicId`]: URL-safe base64 without padding.
 pub(crate) fn parse_topic_id(text: &str) -> Option<TopicId> {
-    if text.len() != 22 {
-        return None;
-    }
-    let mut bits = 0u32;
-    let mut bit_count = 0;
-    let mut id = Vec::with_capacity(17);
-    for c in text.bytes() {
-        let digit = match c {
-            b'A'..=b'Z' => c - b'A',
-            b'a'..=b'z' => c - b'a' + 26,
-            b'0'..=b'9' => c - b'0' + 52,
-            b'-' => 62,
-            b'_' => 63,
-            _ => return None,
-        };
-        bits = (bits << 6) | u32::from(digit);
-        bit_count += 6;
-        if bit_count >= 8 {
-            bit_count -= 8;
-            id.push((bits >> bit_count) as u8);
-            bits &= (1 << bit_count) - 1;
-        }
-    }
-    (bits == 0).then_some(TopicId(id.try_into().ok()?))
+    text.parse().ok().map(|Uuid(id)| TopicId(id))
 }
 
 #[cfg(test)]
