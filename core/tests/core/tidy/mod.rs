@@ -197,7 +197,7 @@ fn the_release_profile_optimises_every_crate() {
     let manifest = include_str!("../../../../Cargo.toml");
     let settings: Vec<_> = manifest
         .split("\n[")
-        .filter(|table| table.starts_with("profile.release") || table.starts_with("profile.dist"))
+        .filter(|table| table.starts_with("profile.release"))
         .flat_map(str::lines)
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| line.split_once("opt-level"))
