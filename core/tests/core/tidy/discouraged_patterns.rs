@@ -7,8 +7,8 @@ use super::{is_production, sources};
 type DiscouragedPattern = (&'static str, fn(&str) -> bool, usize);
 
 const DISCOURAGED_PATTERNS: [DiscouragedPattern; 4] = [
-    ("write one assignment for each variable", assigns_a_tuple, 701),
-    ("write `if` where a condition is meant", |line| line.contains(".filter(|_| "), 186),
+    ("write one assignment for each variable", assigns_a_tuple, 699),
+    ("write `if` where a condition is meant", |line| line.contains(".filter(|_| "), 185),
     ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 196),
     ("write \"at most N\"", has_vague_quantity, 7),
 ];
