@@ -314,10 +314,20 @@ fn add_tiering_clients(clients: &mut Vec<SimClient>, scenario: &Scenario, rng: &
         vec![ARCHIVE_TOPIC.to_owned()],
         batch_interval,
     );
-    let tiering_operator = TieringOperator::new(ClientContext::new(endpoint + 1, nodes, rng.fork()), nodes);
+    let tiering_operator = TieringOperator::new(
+        ClientContext::new(endpoint + 1, nodes, rng.fork()),
+        nodes,
+        replicas_min(scenario),
+    );
     let added: [SimClient; STORE_CLIENTS] =
         [SimClient::Producer(producer), SimClient::TieringOperator(tiering_operator)];
     clients.extend(added);
+}
+
+/// Returns the fewest replicas that a reassignment may leave. With an unset `min.insync.replicas`, one of two
+/// replicas would commit alone, which the fault budget does not allow for.
+const fn replicas_min(scenario: &Scenario) -> usize {
+    if scenario.uses_default_settings() { 3 } else { 2 }
 }
 
 fn build_clients(
@@ -368,7 +378,7 @@ fn build_clients(
         reconfigurations,
         workload.partitions_permille,
         nodes,
-        if scenario.uses_default_settings() { 3 } else { 2 },
+        replicas_min(scenario),
     );
     let (churn, moves) = (workload.churn_permille, workload.leader_moves_permille);
     let operator = ClusterOperator::new(context(&clients), setup, churn, moves, reconfiguration_planner);

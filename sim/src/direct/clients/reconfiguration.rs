@@ -35,8 +35,7 @@ pub(crate) struct ReconfigurationPlanner {
     /// The probability, in permille, that a timer tick adds a partition to the main topic.
     partitions_permille: u32,
     nodes: usize,
-    /// The fewest replicas that a move leaves. With an unset `min.insync.replicas`, one of two replicas would commit
-    /// alone, which the fault budget does not allow for.
+    /// The fewest replicas that a move leaves.
     replicas_min: usize,
     /// The node whose removal from the quorum's voters was requested, and may have taken effect. It must be
     /// added back before another voter is removed.

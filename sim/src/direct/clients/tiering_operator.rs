@@ -45,6 +45,8 @@ const TIERING_OFF: [(&str, &str); 2] =
 pub(crate) struct TieringOperator {
     pub(crate) context: ClientContext,
     nodes: usize,
+    /// The fewest replicas that a reassignment leaves.
+    replicas_min: usize,
     /// The node that receives the next admin request. The client moves to the next node after each request, and
     /// moves back if the response is not `NotController`.
     controller: EndpointId,
@@ -57,11 +59,11 @@ pub(crate) struct TieringOperator {
 }
 
 impl TieringOperator {
-    pub(crate) fn new(mut context: ClientContext, nodes: usize) -> Self {
+    pub(crate) fn new(mut context: ClientContext, nodes: usize, replicas_min: usize) -> Self {
         let request_permille = *context.rng.pick(&[30, 100, 300]);
         let mut deletable = vec![ARCHIVE_TOPIC];
         deletable.extend([MAIN_TOPIC, EXPENDABLE_TOPIC].into_iter().filter(|_| context.rng.happens(400)));
-        Self { context, nodes, controller: 0, request_permille, deletable, is_stopping: false }
+        Self { context, nodes, replicas_min, controller: 0, request_permille, deletable, is_stopping: false }
     }
 
     /// Stops sending new requests.
@@ -107,7 +109,7 @@ impl TieringOperator {
                 // A replica that is removed and later added again starts with an empty log.
                 let mut replicas: Vec<_> = (0..self.nodes).map(broker_of).collect();
                 replicas.rotate_left(rng.below(self.nodes as u64) as usize);
-                replicas.truncate(*rng.pick(&[2, 3, 3]));
+                replicas.truncate(*rng.pick(&[self.replicas_min, 3, 3]));
                 let topic = *rng.pick(&[ARCHIVE_TOPIC, PAYMENTS]);
                 reassign(topic, PartitionIndex(rng.below(2) as i32), Some(&replicas))
             }
